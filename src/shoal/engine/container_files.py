@@ -172,7 +172,7 @@ class ContainerFiles:
 
         def follow(data: Path) -> str:
             volume = FilledVolume(data)
-            if volume.ledger.image_id == container.image_id:
+            if volume.is_up_to_date(container.image_id):
                 return ""
             tree = ImageTree(container.image_id, self._layers_of(container), mount.target)
             return volume.follow(tree, is_overlapping=is_overlapping, is_in_use=is_in_use)

@@ -148,6 +148,8 @@ class DeploymentHead(Struct):
     folders: dict[str, SentFiles] = {}
     # of a rollback: the deployment whose release it has brought back; 0 if unknown
     restored_number: int = 0
+    # while it is being written: the outlines of those of its services that share a volume or folder
+    sharing: tuple[ServiceSpec, ...] = ()
     # its client has shown the effects, so the writes needn't warn of them
     has_shown_effects: bool = False
 
@@ -229,6 +231,7 @@ class DeploymentStart(Spec):
     origin: ProjectOrigin = ProjectOrigin()
     sources: ReleaseSources | None = None
     effects: tuple[str, ...] | None = None
+    sharing: tuple[ServiceSpec, ...] = ()
     # the command of 0.8 sends `.env` with its folder
     withholds_private_files: bool = False
 

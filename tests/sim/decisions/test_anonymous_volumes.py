@@ -260,6 +260,14 @@ def test_a_global_service_keeps_its_files_on_each_node(swarm):
     assert set(all_volumes(swarm)) == before
 
 
+def test_a_database_gets_no_empty_replica_and_no_empty_successor(swarm):
+    deploy(swarm, app=redis(1))
+    write(swarm)
+    assert "empty ones" in swarm.shoal("service scale shop_app=2", fails=True)
+    assert "first give that path a named volume" in deploy(swarm, "--prune", queue=redis(1), fails=True)
+    assert rows(swarm) == ROWS
+
+
 def test_a_mount_never_hides_another(swarm):
     mounts = "--mount src=a,dst=/data --mount src=b,dst=/data/"
     assert "duplicate mount point: /data" in swarm.shoal(f"service create -d --name app {mounts} busybox", fails=True)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.client.connection import Client
 from shoal.core.data.volumes.kinds import decide_volume_kind
 from shoal.model.volumes.kinds import Sighting
 from tests.seeds import further_seeds
@@ -88,6 +89,16 @@ def test_only_a_site_with_files_starts_first(swarm, name):
     assert expected in swarm.shoal("volume ls --swarm").split()
 
 
+@pytest.mark.parametrize("before", [(), ("worker",)], ids=["added", "renamed"])
+def test_the_whole_file_counts_although_the_site_is_written_first(swarm, before):
+    deploy(swarm, web=built(web(1), 1), **{name: built(worker(1), 1) for name in before})
+    swarm.journal.clear()
+    printed = deploy(swarm, "--prune", web=built(web(2), 2), worker_2=built(worker(2, depends_on=["web"]), 2))
+    assert next(line for line in swarm.journal if "shop_web" in line) == "+shop_web.1"
+    assert "fails requests" not in printed
+    assert "one writer" not in swarm.shoal("service scale shop_web=2")
+
+
 @pytest.mark.parametrize(
     ("sighting", "lock", "labels", "expected"),
     [
@@ -104,6 +115,25 @@ def test_what_the_node_sees_now_counts(swarm, sighting, lock, labels, expected):
     step = first_step(swarm, {"web": web(2, labels=labels), "worker": worker(2)})
     assert (kind(swarm), step) == (expected, "+" if expected == "files" else "-")
     assert decide_volume_kind(swarm.store.view, "shop_data").can_be_copied_live is (sighting is None)
+
+
+def test_a_renamed_service_does_not_share_with_its_former_self(swarm):
+    deploy(swarm, wiki=worker(1))
+    spec = swarm.get("/services/shop_wiki")["Spec"]
+    swarm.pass_seconds(60)
+    Client().post("/services/create", spec | {"Name": "shop_pages"})
+    assert releases_of(swarm, "pages") == []
+    assert kind(swarm) == "other"
+
+
+def test_a_volume_for_temporary_files_costs_no_request_and_ties_to_no_host(swarm):
+    deploy(swarm, web=web(1, volumes=["/tmp"]))
+    (home,) = swarm.places("shop_web")
+    for run in home.engine.runs.values():
+        home.volumes.rows[run.config.mounts[0].source] = [1]
+    swarm.pass_seconds(6)
+    assert first_step(swarm, {"web": web(2, volumes=["/tmp"])}) == "+"
+    assert not swarm.store.view.service_named("shop_web").spec.task_template.container_spec.mounts[0].source
 
 
 def test_a_hotfix_asks_the_node_too(swarm):

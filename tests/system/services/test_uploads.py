@@ -36,9 +36,9 @@ PACKAGES = (
     "dash coreutils grep sed libc-bin gosu tzdata nginx postgresql redis-server "
     "gunicorn python3-django python3-celery python3-psycopg2 python3-redis"
 )
-IMAGES = {name: SETTINGS[name] for name in ("nginx:1.28", "python:3.13", "postgres:17")} | {
-    "redis:7": ("WORKDIR /data",)
-}
+# the public image is built without the protected mode
+REDIS = ("WORKDIR /data", r'ENTRYPOINT ["sh", "-c", "exec \"$@\" --protected-mode no", "sh"]')
+IMAGES = {name: SETTINGS[name] for name in ("nginx:1.28", "python:3.13", "postgres:17")} | {"redis:7": REDIS}
 ORDER_PERIOD_SECONDS = 0.2
 SETTLE_SECONDS = 180
 

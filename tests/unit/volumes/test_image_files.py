@@ -65,6 +65,23 @@ def test_a_task_s_own_directory_stays_inside_a_dropped_one(tmp_path):
     assert files_in(site.data) == TWO | {"gone/uploads/photo": "own"}
 
 
+@pytest.mark.parametrize("is_on_another_node", [False, True])
+def test_a_restored_volume_follows_the_present_image(tmp_path, is_on_another_node):
+    one, two = ONE | {"logo": "same"}, TWO | {"logo": "same"}
+    site = Site(tmp_path, one)
+    site.follow(one)
+    put(site.data, {"db/app.db": "commit"})
+    shutil.copytree(site.data, tmp_path / "snapshot")
+    site.follow(two)
+    site.data.rename(tmp_path / "replaced")
+    (tmp_path / "snapshot").rename(site.data)
+    if is_on_another_node:
+        (site.data.parent / "image-files.json").unlink()
+        FilledVolume(site.data).claim("app", site.image(two))
+    site.follow(two)
+    assert files_in(site.data) == two | {"db/app.db": "commit"}
+
+
 def test_dropped_files_stay_while_the_old_tasks_run(tmp_path):
     site = Site(tmp_path, ONE)
     site.follow({"css/a.css": "2"}, is_overlapping=True)

@@ -7,6 +7,7 @@ changed, and what it had before.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache
@@ -137,6 +138,7 @@ class Recording:
             "ToPrune": self.to_prune,
             **_declarations(project, stack),
             "ImagePorts": _image_ports(self._client, project, stack, services),
+            "Sharing": _sharing_services(stack),
             "Inputs": sorted(project.inputs.given),
             "Origin": msgspec.to_builtins(origin_of(project, self._checkout)),
             "Sources": msgspec.to_builtins(account.sources),
@@ -162,6 +164,21 @@ def _declarations(project: Project, stack: Stack) -> Json:
             exposed[name] = ports
     builds = {scoped_name(stack.name, key): build for key, build in build_sources(project).items()}
     return {"MayFinish": stack.may_finish, "Awaited": sorted(awaited), "ExposedPorts": exposed, "Builds": builds}
+
+
+def _sharing_services(stack: Stack) -> list[Json]:
+    """Return what decides the kinds of volumes, of the services that mount one which another service mounts too."""
+    mounts = {name: spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or [] for name, spec in stack.services.items()}
+    sources = {name: {mount.get("Source") for mount in own} - {None, ""} for name, own in mounts.items()}
+    user_counts = Counter(source for own in sources.values() for source in own)
+    outlines = []
+    for name, spec in stack.services.items():
+        if any(user_counts[source] > 1 for source in sources[name]):
+            template = spec["TaskTemplate"]
+            container = {"Image": template["ContainerSpec"]["Image"], "Mounts": mounts[name]}
+            outline = {"ContainerSpec": container, "Placement": template.get("Placement")}
+            outlines.append({"Name": name, "Labels": spec["Labels"], "Mode": spec["Mode"], "TaskTemplate": outline})
+    return outlines
 
 
 def _image_ports(client: Client, project: Project, stack: Stack, written: Sequence[str]) -> dict[str, list[int]]:

@@ -145,7 +145,7 @@ def with_actual_changes(view: SwarmView, deployment: StackDeployment) -> StackDe
         after = current_spec(view, name)
         if not is_same(change.before, after):
             changes[name] = replace(change, after=after)
-    return replace(deployment, changes=changes, is_finished=True)
+    return replace(deployment, changes=changes, is_finished=True, sharing=())
 
 
 def plan_storing(view: SwarmView, deployment: StackDeployment) -> list[Action]:

@@ -6,14 +6,16 @@ The choice is stored beside the spec, because a change of the spec would show in
 
 from __future__ import annotations
 
+from shoal.core.data.volumes.keeping import is_replaceable
 from shoal.core.data.volumes.kinds import KindDecision, VolumeKinds, named_mounts
 from shoal.core.data.volumes.overlap import label_for
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.services.data_sources import all_mounts, has_one_slot, may_hold_data, runs_once
+from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.kinds import decide_kind, has_clients
 from shoal.core.services.mount_names import short_name_of
-from shoal.core.settings.service import DEVICES, FAILOVER, PRIMARY, QUORUM, STATEFUL
+from shoal.core.settings.service import DEVICES, FAILOVER, PRIMARY, QUORUM, REPLACEABLE, STATEFUL
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
@@ -57,6 +59,8 @@ def with_outage_notice(view: SwarmView, before: Service, after: Service) -> tupl
         f"since {names} may be meant for one task at a time ({reason}); if two can share it, as with uploads but not "
         f"SQLite, add {label_for(spec, [mount for mount, _ in mounts])} under deploy.labels"
     )
+    if any(is_unnamed(mount) for mount, _ in mounts):
+        notice += f"; for a cache, list its path in {REPLACEABLE} instead"
     return replace(after, deployed=replace(deployed, knows_of_outage=True)), [notice]
 
 
@@ -72,7 +76,8 @@ def _mounts_for_one_task(view: SwarmView, service: Service, spec: ServiceSpec) -
 def has_unnamed_state(view: SwarmView, service: Service, spec: ServiceSpec) -> bool:
     """Whether the tasks keep something that no mount names."""
     is_stateful = STATEFUL.of(spec.labels) and not any(map(may_hold_data, all_mounts(spec)))
-    has_anonymous_volumes = any(task.anonymous_volumes for task in view.tasks_of_service(service.id))
+    targets = {target for task in view.tasks_of_service(service.id) for target in task.anonymous_volumes}
+    has_anonymous_volumes = any(not is_replaceable(spec, target) for target in targets)
     return is_stateful or QUORUM.of(spec.labels) or has_anonymous_volumes
 
 

@@ -24,6 +24,7 @@ _CHANGED_VALUES = (Kind.VARIABLE_CHANGES, *_PAYLOADS)
 _TABLE: tuple[tuple[tuple[Kind, ...], set[Evidence], Harm], ...] = (
     ((Kind.FILES_ARE_DELETED,), set(), Harm.CERTAIN),
     ((Kind.LOGIN_GOES,), {Evidence.SET_BY_HAND}, Harm.CERTAIN),
+    ((Kind.DATA_MOUNT_GOES,), {Evidence.SEEMS_RENAMED}, Harm.CERTAIN),
     ((Kind.LOGIN_GOES, Kind.PROTECTION_ENDS, Kind.CHANGE_BY_HAND_GOES, Kind.COMMITS_GO), set(), Harm.POSSIBLE),
     ((Kind.ADDRESS_GOES, Kind.DATA_MOUNT_GOES), {Evidence.NAMED}, Harm.NONE),
     ((Kind.ADDRESS_GOES, Kind.DATA_MOUNT_GOES), set(), Harm.POSSIBLE),

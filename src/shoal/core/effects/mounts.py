@@ -7,19 +7,22 @@ from collections.abc import Iterator, Mapping
 from shoal.core.data.volumes.keeping import is_replaceable
 from shoal.core.effects.release import Release
 from shoal.core.services.data_sources import all_mounts, may_hold_data
+from shoal.core.services.database_images import image_name_of
 from shoal.core.services.kept_mounts import is_unnamed, mount_at
 from shoal.core.tasks.data_texts import source_text
 from shoal.language.host_paths import mount_point
 from shoal.language.stack_labels import STEP_LABEL
+from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
 from shoal.model.specs import ServiceSpec
-from shoal.model.stacks.effects import Effect, Kind
+from shoal.model.stacks.effects import Effect, Evidence, Kind
 
 
 def mount_effects(live: Release, wanted: Release) -> Iterator[Effect]:
     sources = {name: _sources_by_target(spec) for name, spec in wanted.specs.items()}
     # a renamed service is a new one that has the mounts of a removed one
     of_new_services = {mount for name in sources.keys() - live.specs.keys() for mount in sources[name].items()}
+    new_images = {image_name_of(spec) for name, spec in wanted.specs.items() if name not in live.specs}
     for name, spec in live.specs.items():
         if STEP_LABEL in spec.labels:
             # a step of `pre_start` only has the mounts of its service
@@ -31,7 +34,11 @@ def mount_effects(live: Release, wanted: Release) -> Iterator[Effect]:
         for mount in filter(may_hold_data, all_mounts(spec)):
             target = mount_point(mount.target)
             if (target, mount.source) not in remaining and not _is_handed_on(mount, wanted.specs.get(name)):
-                yield _effect(name, target, mount.source, sources.get(name, {}))
+                effect = _effect(name, target, mount.source, sources.get(name, {}))
+                if is_unnamed(mount) and name not in sources and image_name_of(spec) in new_images:
+                    remedy = "to rename the service, first give that path a named volume and deploy"
+                    effect = replace(effect, evidence=(Evidence.SEEMS_RENAMED,), remedy=remedy)
+                yield effect
         if name in sources:
             for target in sorted(sources[name].keys() - _sources_by_target(spec).keys()):
                 yield Effect(service=name, text=f"mounts {source_text(sources[name][target])} at {target}")

@@ -25,10 +25,13 @@ def declaration_of(view: SwarmView, service: Service) -> Declaration:
 
 def new_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration | None:
     """Return what the deployment that is being written declares; None if there is none, as in a plan."""
+    deployment = deployment_being_written(view, spec)
+    return None if deployment is None else _declared_by(view, deployment, spec.name)
+
+
+def deployment_being_written(view: SwarmView, spec: ServiceSpec) -> DeploymentHead | None:
     newest = next(_newest_first(view, spec), None)
-    if newest is None or newest.is_finished:
-        return None
-    return _declared_by(view, newest, spec.name)
+    return None if newest is None or newest.is_finished else newest
 
 
 def recorded_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from shoal.core.services.data_sources import has_one_slot, runs_once
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.stack import follows_compose
-from shoal.core.services.update_order import may_overlap
+from shoal.core.services.update_order import may_overlap, updates_start_first
 from shoal.core.settings.service import PROGRESS_DEADLINE
 from shoal.core.tasks.identity import host_name_after, last_in_slot, lifetime_after, predecessor
 from shoal.core.view import SwarmView
@@ -59,7 +59,8 @@ def previous_task_with_volumes(view: SwarmView, task: Task) -> Task | None:
 def may_inherit(service: Service, spec: ServiceSpec) -> bool:
     """Whether a task takes over the volumes that are `still_anonymous` on its node, if its stack follows Compose."""
     is_single_run = runs_once(spec) and is_meant_to_end(service)
-    return has_one_slot(spec) and not is_single_run and not may_overlap(spec)
+    starts_first = may_overlap(spec) or updates_start_first(spec, service.update_defaults)
+    return has_one_slot(spec) and not is_single_run and not starts_first
 
 
 def still_anonymous(view: SwarmView, before: Task, spec: ServiceSpec) -> dict[str, str]:

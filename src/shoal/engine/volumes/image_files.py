@@ -17,7 +17,7 @@ from pathlib import Path, PurePosixPath
 
 import msgspec
 
-from shoal.core.data.volumes.image_files import Files, Ledger, is_untouched, wanted_files
+from shoal.core.data.volumes.image_files import Files, Ledger, is_untouched, mark_for, wanted_files
 from shoal.core.project_files.databases import is_database_folder
 from shoal.engine.files.changes import merged_directories
 from shoal.engine.files.differences import Layers, entries_of, is_database, is_directory
@@ -27,6 +27,10 @@ from shoal.model.base import replace
 # both beside the volume's data, where no container sees them
 LEDGER_FILE, STAGED_FILE = "image-files.json", "image-file.staged"
 ROOT = "."
+# On each directory, for what an image has put there. Unlike the ledger, it is a part of snapshots and copies.
+MARK_ATTRIBUTE = "user.shoal.image-files"
+# on the top directory: the last image that it has followed
+IMAGE_ATTRIBUTE = "user.shoal.image"
 
 
 class ImageTree:
@@ -75,7 +79,40 @@ class FilledVolume:
             ):
                 self._save(owners=(*self.ledger.owners, owner))
         elif any(files and self._has_any(path, files) for path, files in directories.items()):
-            self._save(owners=(owner,), image_id=tree.image_id, directories=directories)
+            self._save(owners=(owner,), directories=directories)
+
+    def is_up_to_date(self, image_id: str) -> bool:
+        return self.ledger.image_id == image_id and self.ledger.inode == self._data.stat().st_ino
+
+    def _marked_directories(self) -> Iterator[tuple[str, dict[str, str]]]:
+        """Yield the directories that are as some image has left them, with their files."""
+        paths = [ROOT]
+        for path in paths:
+            with contextlib.suppress(OSError), self._opened(path) as folder:
+                mark = os.getxattr(folder, MARK_ATTRIBUTE)
+                entries = list(folder.iterdir())
+                paths += [_below(path, entry.name) for entry in entries if is_directory(entry)]
+                files = list(filter(_is_stored, entries))
+                if mark.startswith(b"%d " % len(files)):
+                    found = {entry.name: _digest(entry) for entry in files}
+                    if mark == mark_for(path, found):
+                        yield path, found
+
+    def _mark(self, path: str, files: Files, *, keeps_earlier: bool = False) -> None:
+        # some filesystems have no such attributes
+        with contextlib.suppress(OSError), self._opened(path) as folder:
+            os.setxattr(folder, MARK_ATTRIBUTE, mark_for(path, files), os.XATTR_CREATE if keeps_earlier else 0)
+
+    def _take_stock(self, image_id: str) -> None:
+        """Bring the ledger in line with a directory that is new to it, such as a restored one."""
+        directories = self.ledger.directories | dict(self._marked_directories())
+        with contextlib.suppress(OSError):
+            if os.getxattr(self._data, IMAGE_ATTRIBUTE).decode() != image_id:
+                # no task has removed these: a later image has added them
+                directories = {path: files for path, files in directories.items() if (self._data / path).is_dir()}
+        for path, files in directories.items():
+            self._mark(path, files, keeps_earlier=True)
+        self._save(directories=directories, inode=self._data.stat().st_ino)
 
     def _has_any(self, path: str, files: Files) -> bool:
         with contextlib.suppress(OSError), self._opened(path) as folder:
@@ -88,6 +125,8 @@ class FilledVolume:
 
         `is_overlapping`: a task of another image still runs on the volume. `is_in_use`: some container can write there.
         """
+        if self.ledger.inode != self._data.stat().st_ino:
+            self._take_stock(tree.image_id)
         wanted, ledger = tree.digests(), self.ledger
         changes: dict[str, dict[str, str]] = {}
         present: dict[str, dict[str, str]] = {}
@@ -112,7 +151,10 @@ class FilledVolume:
         for path, files in changes.items():
             if path not in dropped:
                 self._change(path, present[path], files, tree)
+                self._mark(path, files)
         directories = {path: files for path, files in (ledger.directories | changes).items() if path not in dropped}
+        with contextlib.suppress(OSError):
+            os.setxattr(self._data, IMAGE_ATTRIBUTE, tree.image_id.encode())
         is_done = not is_overlapping and not (hidden and is_in_use)
         self._save(image_id=tree.image_id if is_done else "", directories=directories, pending={})
         return hidden

@@ -20,6 +20,7 @@ from shoal.core.project_files.private import returning_files
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.errors import Conflict
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.service_plans import current_release, previous_spec
 from shoal.model.actions import Action
 from shoal.model.base import replace
@@ -96,6 +97,7 @@ def _with_declarations(record: StackDeployment, start: DeploymentStart) -> Stack
         exposed_ports=start.exposed_ports,
         image_ports=start.image_ports,
         builds=start.builds,
+        sharing=tuple(spec for spec in start.sharing if spec.labels.get(NAMESPACE_LABEL) == record.stack),
         guards_updates=start.undoes_failure,
     )
 

@@ -11,6 +11,7 @@ from shoal.core.data.backups.loading import loader_of, saved_and_restored_names
 from shoal.core.data.backups.origins import in_order_of_saving, saving_id
 from shoal.core.data.backups.subjects import find_repository, repository_for
 from shoal.core.data.backups.volume_listing import ListedVolume, list_data, list_volumes, with_replaced_copies
+from shoal.core.data.volumes.anonymous import former_names
 from shoal.core.data.volumes.damage import plan_acceptance, plan_rebuilds, plan_replaceable
 from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.drain import failed_drains
@@ -173,4 +174,7 @@ async def list_snapshots(work: DataWork, volume: str, secret: str, node_referenc
 
 async def snapshots_in(work: DataWork, node_id: str, secret: str) -> tuple[Snapshot, ...]:
     call = calls.ListSnapshots(repository=await repository_on(work, node_id, find_repository(work.store.view, secret)))
-    return (await request_of_node(work, node_id, call)).snapshots
+    snapshots = (await request_of_node(work, node_id, call)).snapshots
+    # an anonymous volume that has got a name keeps its snapshots
+    names = {former: name for name, former in former_names(work.store.view).items()}
+    return tuple(replace(each, volume=names.get(each.volume, each.volume)) for each in snapshots)

@@ -51,6 +51,8 @@ class Evidence(StrEnum):
     NAMED = "named"
     # the settings of another stack's service contain the name that goes
     MENTIONED = "mentioned"
+    # a new service has the image of the one whose anonymous volume is left behind
+    SEEMS_RENAMED = "seems-renamed"
     # guesses about a lacking input
     SEEMS_GENERATED = "seems-generated"
     MAY_BE_MEANT = "may-be-meant"

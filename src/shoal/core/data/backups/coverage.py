@@ -15,6 +15,7 @@ from shoal.core.data.backups.subjects import subjects, subjects_of
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.data_sources import is_volume_name, mounted_data, sources_of
+from shoal.core.services.kept_mounts import kept_mounts
 from shoal.core.settings.service import BACKUP_REPOSITORY, BACKUP_SKIP
 from shoal.core.view import SwarmView
 from shoal.model.backups import COVERAGES, SAVED_DATA, Coverage, Protection
@@ -93,10 +94,11 @@ def _coverage_warnings(view: SwarmView, before: Service | None, after: Service) 
     left = {name: coverage.current for name, coverage in _coverage_by(subjects(view, changed=after)).items()}
     # a slot that has yet to run is in no list
     left |= {name: own[name].current for name in own.keys() - left.keys() - present.keys()}
+    renamed = {mount.kept.former_name for mount in kept_mounts(after.spec) if mount.kept is not None}
     warnings = []
     for name, coverage in earlier.items():
         current = left.get(name, Protection.NONE)
-        if current < coverage.best:
+        if current < coverage.best and name not in renamed:
             warnings.append(f"service {after.spec.name}: {name} {_loss_text(current)}; {_remedy(name)}")
     return warnings
 

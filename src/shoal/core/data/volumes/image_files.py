@@ -6,6 +6,8 @@ the earlier image has left it follows the new one. One in which a task has added
 
 from __future__ import annotations
 
+import hashlib
+import json
 from collections.abc import Mapping
 
 from shoal.model.base import Struct
@@ -22,12 +24,14 @@ class Ledger(Struct):
         image_id: the image that it follows; empty while there is more to do for that.
         directories: the files in each, by its path in the volume.
         pending: the files of the directories that are being changed. After a crash, these have some of both.
+        inode: of the volume's directory. After a restore it has another one, with other files.
     """
 
     owners: tuple[str, ...] = ()
     image_id: str = ""
     directories: dict[str, dict[str, str]] = {}
     pending: dict[str, dict[str, str]] = {}
+    inode: int = 0
 
 
 def is_untouched(ledger: Ledger, path: str, found: Files) -> bool:
@@ -43,3 +47,9 @@ def is_untouched(ledger: Ledger, path: str, found: Files) -> bool:
 def wanted_files(found: Files, of_image: Files, *, is_overlapping: bool) -> dict[str, str]:
     """Return what an untouched directory gets. It loses nothing while a task of another image may still need it."""
     return {**found, **of_image} if is_overlapping else dict(of_image)
+
+
+def mark_for(path: str, files: Files) -> bytes:
+    """Return a short text that stands for a directory with these files. It begins with their number."""
+    content = json.dumps([path, sorted(files.items())])
+    return f"{len(files)} {hashlib.sha256(content.encode()).hexdigest()}".encode()

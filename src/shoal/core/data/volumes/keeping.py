@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from shoal.core.orchestrate.slots import age_key, has_run
 from shoal.core.services.data_sources import has_one_slot, is_listed_in
 from shoal.core.services.defaults import is_replicated
@@ -10,10 +12,14 @@ from shoal.core.services.shared_storage import may_grow
 from shoal.core.settings.service import ONE_OFF, REPLACEABLE
 from shoal.core.versions import is_outdated, is_upgraded
 from shoal.core.view import SwarmView
+from shoal.language.host_paths import mount_point
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
 from shoal.model.objects import Node, Service, Task
 from shoal.model.specs import ServiceSpec
+
+# Every JVM writes to /tmp, which Spring's images make a volume. No site should wait for its host because of that.
+_SCRATCH_PATH = re.compile(r"(/var)?/(tmp|run(/.*)?)|.*/node_modules")
 
 
 def is_single_server(service: Service) -> bool:
@@ -23,7 +29,10 @@ def is_single_server(service: Service) -> bool:
 
 
 def is_replaceable(spec: ServiceSpec, target: str) -> bool:
-    return is_listed_in(REPLACEABLE, spec, Mount(target=target))
+    """Whether an anonymous volume at this path has nothing worth keeping."""
+    return _SCRATCH_PATH.fullmatch(mount_point(target)) is not None or is_listed_in(
+        REPLACEABLE, spec, Mount(target=target)
+    )
 
 
 def later_tasks(view: SwarmView, task: Task) -> list[Task]:

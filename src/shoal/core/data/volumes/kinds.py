@@ -26,7 +26,7 @@ from shoal.core.services.data_sources import (
     planned_slots,
 )
 from shoal.core.services.database_images import image_name_of, is_database_server, repository_of
-from shoal.core.services.declarations import declaration_of, new_declaration
+from shoal.core.services.declarations import declaration_of, deployment_being_written
 from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.mount_names import names_of_mount
 from shoal.core.services.stack import follows_compose
@@ -36,6 +36,7 @@ from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_within, mount_point
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import Mount
+from shoal.model.deployments import DeploymentHead
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
 from shoal.model.volumes.kinds import Sighting, VolumeKind
@@ -77,6 +78,14 @@ class VolumeKinds:
     def __init__(self, view: SwarmView, specs: Iterable[ServiceSpec] = ()) -> None:
         self._view = view
         self._specs = {spec.name: spec for spec in specs}
+        # a deployment writes one service after another, but its whole file counts from the start
+        first = next(iter(self._specs.values()), None)
+        deployment = deployment_being_written(view, first) if first is not None else None
+        self._deployment = deployment or DeploymentHead(stack="", number=0, at_ns=0, author="")
+        for outline in self._deployment.sharing:
+            stored = view.service_named(outline.name)
+            if stored is None or stack_label(stored.spec) == stack_label(outline):
+                self._specs.setdefault(outline.name, outline)
 
     def of(self, source: str) -> KindDecision:
         sightings = [report.stamps[source].sighting for report in self._reports if source in report.stamps]
@@ -120,7 +129,8 @@ class VolumeKinds:
                 return f"the replicas of {service.spec.name} write to it together"
         if len(writers) < 2:
             return ""
-        programs = {name: self._programs(service) for name, service in writers.items()}
+        in_one_file = [service for service in writers.values() if not self._is_left_over(service, writers.values())]
+        programs = {service.spec.name: self._programs(service) for service in in_one_file}
         counts = Counter(program for of_service in programs.values() for program in of_service)
         alike = sorted(name for name, of_service in programs.items() if any(counts[each] > 1 for each in of_service))
         return f"{' and '.join(alike)} have one image or build, and write to it together" if alike else ""
@@ -138,11 +148,18 @@ class VolumeKinds:
         )
         return bool(is_meant) and can_keep_one_copy(Catalog(view), spec)
 
+    def _is_left_over(self, service: Service, writers: Iterable[Service]) -> bool:
+        """Whether a service is no longer in its file. After a rename, the old and the new one never run together."""
+        if stack_label(service.spec) == self._deployment.stack:
+            return service.spec.name not in self._deployment.members
+        successors = (other for other in writers if service.id in other.predecessor_ids)
+        return any(service.id not in other.partner_ids and other.id not in service.partner_ids for other in successors)
+
     def _programs(self, service: Service) -> set[tuple[str, str]]:
         """Return the image and the build of a service, each with its stack. A release may change their tags."""
-        declaration = new_declaration(self._view, service.spec) or declaration_of(self._view, service)
+        build = self._deployment.builds.get(service.spec.name) or declaration_of(self._view, service).build
         stack = stack_label(service.spec)
-        return {(stack, name) for name in (repository_of(service.spec), declaration.build) if name}
+        return {(stack, name) for name in (repository_of(service.spec), build) if name}
 
     def as_service(self, spec: ServiceSpec) -> Service:
         return replace(self._view.service_named(spec.name) or Service(id=spec.name), spec=spec)

@@ -12,10 +12,11 @@ from shoal.core.data.volumes.kinds import KindDecision, VolumeKinds, named_mount
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.services.data_sources import all_mounts, has_one_slot, may_hold_data
 from shoal.core.services.defaults import replicas_of
+from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.mount_names import names_of_mount, short_name_of
 from shoal.core.services.stateful import has_one_writer
 from shoal.core.services.update_order import may_overlap
-from shoal.core.settings.service import AUTOSCALE, BLUE_GREEN, STRATEGY, VOLUME_KIND
+from shoal.core.settings.service import AUTOSCALE, BLUE_GREEN, REPLACEABLE, STRATEGY, VOLUME_KIND
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
@@ -57,6 +58,10 @@ def overlap_obstacles(view: SwarmView, specs: Sequence[ServiceSpec], *, is_deplo
                     f"{holds}, and with {_overlap_setting(spec)} two tasks would write to it: use the order stop-first"
                 )
                 yield Remark(name=spec.name, text=f"{text} in updates and rollbacks{otherwise}")
+            elif is_unnamed(mount) and _gains_writers(stored, spec, source):
+                text = f"{mount.target} holds a database, and further replicas would answer with empty ones"
+                remedy = f"keep one replica, or list that path in the label {REPLACEABLE} if it is a cache"
+                yield Remark(name=spec.name, text=f"{text}: {remedy}")
             elif kinds.is_shared_by_replicas(spec, mount, is_deployed=is_deployed) and _gains_writers(
                 stored, spec, source
             ):

@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.kinds import decide_volume_kind
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.data.volumes.one_copy import keeps_one_copy, shares_one_copy
@@ -147,7 +148,8 @@ def split_warnings(view: SwarmView, service_name: str) -> list[str]:
             for binding in bindings
             if binding.service_name == spec.name or not view.service_named(binding.service_name)
         ]
-        if own and all(binding.slot == 1 for binding in bindings):
+        has_had_one_writer = len({(binding.service_name, binding.slot) for binding in bindings}) == 1
+        if own and has_had_one_writer and not decide_volume_kind(view, name).is_stated:
             is_scaled_up = shares_one_copy(view, view.service_named(spec.name), spec) and not asks_for_copies(spec)
             elsewhere = (
                 "" if is_scaled_up or keeps_one_copy(view, catalog, spec) else ", or get an empty one on another node"
@@ -197,8 +199,15 @@ class Writers:
         spec = mounted_spec(self._view, self._view.revision_of(task).spec)
         for source, mount in _with_exports(spec, written_mounts(spec, task.service_id, task.slot)).items():
             for other in self._former_writers.get(source, ()):
-                if self._blocks(other, task, is_of_node(mount)):
+                if self._blocks(other, task, is_of_node(mount)) and not self._writes_already(task, source):
                     yield _name_of(source, mount), is_of_node(mount), other
+
+    def _writes_already(self, task: Task, source: str) -> bool:
+        """Whether an earlier task of its service writes beside the others, so that waiting protects nothing."""
+        running = (own for own in self._view.tasks_of_service(task.service_id) if own.is_wanted and own.is_ready)
+        return any(
+            source in written_mounts(self._view.revision_of(own).spec, own.service_id, own.slot) for own in running
+        )
 
     def _blocks(self, other: Task, task: Task, is_local: bool) -> bool:
         # an update stops a task only once its successor has a node, so two services that swap volumes mustn't wait
