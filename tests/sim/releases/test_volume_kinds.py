@@ -233,6 +233,17 @@ def test_a_release_that_answers_500(swarm, project, sighting, returns):
     assert outcomes(swarm) == ["live", "undone" if returns else "failed"]
 
 
+def test_a_release_that_is_still_on_trial_comes_back_too(swarm):
+    def project(release, flaw=""):
+        cloud = web(release, deploy={"update_config": {"monitor": "30s"}})
+        cloud["environment"].append("UPGRADES=yes")
+        return {"web": cloud, "other": service(release, flaw, restart="always")}
+
+    deploy(swarm, **project(1))
+    deploy(swarm, **project(2, "crash:3"), fails=True)
+    assert answers(swarm) == [2]
+
+
 @pytest.mark.parametrize("has_worker", [True, False], ids=["starts first", "stops first"])
 def test_an_undo_stops_when_the_earlier_release_refuses_to_start(swarm, has_worker):
     def project(release, flaw=""):
@@ -270,6 +281,33 @@ def test_a_rollback_that_leaves_a_server_out_is_not_called_undone(swarm):
         deploy(swarm, web=web(release), worker=worker(release))
     swarm.shoal("rollback --leave-out shop_worker")
     assert outcomes(swarm) == ["live", "live", "live"]
+
+
+@pytest.mark.parametrize("is_removed", [True, False])
+def test_a_rollback_returns_a_service_to_where_its_volume_is_now(swarm, is_removed):
+    proxy = service(1, restart="always", volumes=["data:/srv:ro"])
+    deploy(swarm, web=web(1), proxy=proxy, worker=worker(1))
+    (former,) = swarm.places("shop_worker")
+    deploy(
+        swarm,
+        "--prune --accept-losses",
+        web=web(1),
+        proxy=proxy,
+        **({} if is_removed else {"worker": worker(1, volumes=[])}),
+    )
+    target = next(host for host in swarm.hosts.values() if host is not former)
+    swarm.shoal(f"volume move shop_data {target.name}")
+    swarm.shoal("rollback --accept-losses")
+    assert swarm.places("shop_worker") == swarm.places("shop_web") == [target]
+
+
+def test_data_that_only_the_swarm_has_backed_up_needs_no_person_once_its_stack_is_gone(swarm):
+    swarm.shoal("secret create backups -", "RESTIC_REPOSITORY=/mnt/backups\nRESTIC_PASSWORD=p\n")
+    swarm.shoal("swarm update --backup-repository backups")
+    deploy(swarm, web=web(1))
+    swarm.shoal("stack rm shop")
+    swarm.pass_seconds(120)
+    assert not [each for each in swarm.findings() if each.kind == "backup-ended"]
 
 
 def test_removing_one_of_several_users_loses_nothing(swarm):

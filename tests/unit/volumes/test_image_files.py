@@ -82,6 +82,22 @@ def test_a_restored_volume_follows_the_present_image(tmp_path, is_on_another_nod
     assert files_in(site.data) == two | {"db/app.db": "commit"}
 
 
+@pytest.mark.parametrize("later", [{}, {".gitkeep": ""}, {"logo": "1"}])
+def test_uploads_that_an_image_has_brought_along_are_never_destroyed(tmp_path, later):
+    site = Site(tmp_path, {"2025/customer.jpg": "photo"})
+    site.follow(later)
+    assert ("2025/customer.jpg" in files_in(site.data)) is ("logo" not in later)
+    assert "photo" in files_in(site.data.parent).values()
+
+
+def test_a_program_whose_top_directory_stays_is_not_mixed_with_the_next(tmp_path):
+    one = {"wp-settings.php": "1", "wp-includes/old.php": "1"}
+    site = Site(tmp_path, one)
+    put(site.data, {".htaccess": "own"})
+    assert site.follow({"wp-settings.php": "2", "wp-includes/new.php": "2"}) == "wp-settings.php"
+    assert files_in(site.data) == one | {".htaccess": "own"}
+
+
 def test_dropped_files_stay_while_the_old_tasks_run(tmp_path):
     site = Site(tmp_path, ONE)
     site.follow({"css/a.css": "2"}, is_overlapping=True)

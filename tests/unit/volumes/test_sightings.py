@@ -50,12 +50,12 @@ def test_a_server_is_known_by_its_directories(tmp_path, paths, expected):
 
 def test_a_database_among_many_uploads_is_found_and_stays_known(tmp_path):
     make(tmp_path, *(f"{number}/photo.jpg" for number in range(sightings.MAX_DIRECTORIES)))
-    path = tmp_path / "0" / "deep" / "app.db"
+    path = tmp_path / "0" / "deep" / "app.data"
     with database(path):
-        assert look(tmp_path).database_file == b"0/deep/app.db"
+        assert look(tmp_path).database_file == b"0/deep/app.data"
     assert look(tmp_path) == Sighting()
     found = look(tmp_path, is_thorough=True)
-    assert found.database_file == b"./0/deep/app.db"
+    assert found.database_file == b"./0/deep/app.data"
     assert look(tmp_path, found) == found
     path.unlink()
     assert look(tmp_path, found) == Sighting()

@@ -12,20 +12,23 @@ import os
 import posixpath
 import shutil
 import stat
+import time
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path, PurePosixPath
 
 import msgspec
 
-from shoal.core.data.volumes.image_files import Files, Ledger, is_untouched, mark_for, wanted_files
+from shoal.core.data.volumes.image_files import Files, Ledger, has_own_files, is_untouched, mark_for, wanted_files
 from shoal.core.project_files.databases import is_database_folder
 from shoal.engine.files.changes import merged_directories
 from shoal.engine.files.differences import Layers, entries_of, is_database, is_directory
 from shoal.lib.files import sync_directory, write_atomically
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 
-# both beside the volume's data, where no container sees them
-LEDGER_FILE, STAGED_FILE = "image-files.json", "image-file.staged"
+# beside the volume's data, where no container sees them
+LEDGER_FILE, STAGED_FILE, DROPPED_FOLDER = "image-files.json", "image-file.staged", "dropped"
+DROPPED_KEPT_NS = 30 * 24 * 3600 * SECOND_NS
 ROOT = "."
 # On each directory, for what an image has put there. Unlike the ledger, it is a part of snapshots and copies.
 MARK_ATTRIBUTE = "user.shoal.image-files"
@@ -63,6 +66,7 @@ class FilledVolume:
     def __init__(self, data: Path) -> None:
         self._data = data
         self._ledger_file = data.parent / LEDGER_FILE
+        self._began_at_ns = time.time_ns()
         self.ledger = Ledger()
         # without a ledger, the volume is compared with the images again
         with contextlib.suppress(FileNotFoundError, msgspec.DecodeError):
@@ -127,15 +131,20 @@ class FilledVolume:
         """
         if self.ledger.inode != self._data.stat().st_ino:
             self._take_stock(tree.image_id)
+        self._remove_old_dropped_files()
         wanted, ledger = tree.digests(), self.ledger
+        if not has_own_files(wanted):
+            self._save(image_id=tree.image_id)
+            return ""
         changes: dict[str, dict[str, str]] = {}
         present: dict[str, dict[str, str]] = {}
-        hidden = ""
+        hidden, left_behind = "", list[str]()
         # a file and a directory can't both have a name
         keeps_dropped = is_overlapping and not _has_changed_kinds(ledger.directories, wanted)
         for path in sorted({*wanted, *ledger.directories, *ledger.pending}, key=_depth):
             before, of_image = ledger.directories.get(path), wanted.get(path)
-            if before == of_image and path not in ledger.pending:
+            is_held = any(PurePosixPath(path).is_relative_to(each) for each in left_behind)
+            if (before == of_image or is_held) and path not in ledger.pending:
                 continue
             found = self._untouched_files(path, of_image or {}, changes, is_in_use=is_in_use)
             if found is not None:
@@ -143,6 +152,8 @@ class FilledVolume:
                 changes[path] = wanted_files(found, of_image or {}, is_overlapping=keeps_dropped)
             elif differing := sorted((before or {}).items() ^ (of_image or {}).items()):
                 hidden = hidden or _below(path, differing[0][0])
+                # its files may be a program that needs those below it in their own version
+                left_behind += [path] if of_image is not None else []
         self._save(image_id="", directories=ledger.directories | present, pending=changes)
         dropped = [path for path, files in changes.items() if path not in wanted and not files]
         for path in dropped:
@@ -198,8 +209,20 @@ class FilledVolume:
                 if before.get(name) != after[name] and not is_taken:
                     self._put(tree.entries[path][name], folder / name)
             for name in before.keys() - after.keys():
-                (folder / name).unlink(missing_ok=True)
+                self._set_aside(folder / name, path)
             sync_directory(folder)
+
+    def _set_aside(self, entry: Path, path: str) -> None:
+        """A dropped file may be an upload that an image once brought along by accident."""
+        with contextlib.suppress(FileNotFoundError):
+            place = self._data.parent / DROPPED_FOLDER / str(self._began_at_ns) / path
+            place.mkdir(parents=True, exist_ok=True)
+            entry.rename(place / entry.name)
+
+    def _remove_old_dropped_files(self) -> None:
+        for folder in (self._data.parent / DROPPED_FOLDER).glob("[0-9]*"):
+            if int(folder.name) + DROPPED_KEPT_NS < self._began_at_ns:
+                shutil.rmtree(folder)
 
     def _put(self, source: Path, place: Path) -> None:
         """The copy has the present time, since web servers tell versions apart by that."""

@@ -43,7 +43,8 @@ def find_databases(root: Path, mounted_at: Sequence[tuple[int, str]], known: Sig
         if is_server_directory(entries):
             return Sighting(server_directory=os.fsencode(directory))
         if not files:
-            names = (name for name, is_directory in entries.items() if not is_directory and may_be_database_file(name))
+            names = (name for name, is_directory in entries.items() if not is_directory)
+            names = (name for name in names if is_thorough or may_be_database_file(name))
             files = [path for name in names if _is_database(root, path := f"{directory}/{name}")]
     return Sighting(database_file=os.fsencode(files[0]) if files else b"")
 

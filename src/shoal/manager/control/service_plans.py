@@ -10,6 +10,7 @@ from shoal.core.data.volumes.anonymous import with_present_volumes, with_volumes
 from shoal.core.data.volumes.changes import ignored_volume_options
 from shoal.core.data.volumes.one_copy import check_placement, shares_one_copy
 from shoal.core.data.volumes.overlap import check_overlap, without_overlap
+from shoal.core.data.volumes.returning_home import with_present_home
 from shoal.core.data.volumes.shared.default_protection import with_kept_protection, with_present_wait
 from shoal.core.data.volumes.shared.second_writer_risk import ended_lease, further_writers
 from shoal.core.deployments.deployed_services import after_deployment, after_other_change, of_new_service
@@ -428,7 +429,7 @@ def as_restored(view: View, service: Service, earlier: ServiceSpec) -> ServiceSp
         InvalidArgument: its labels are for another Traefik than those of the other services.
     """
     earlier = with_present_volumes(view, service, with_present_wait(view, service, earlier))
-    earlier = without_overlap(view, earlier)
+    earlier = without_overlap(view, with_present_home(view, earlier))
     spec = without_withdrawn_routes(with_newest_auth(earlier, service.spec), service.spec, view.cluster())
     if updates_start_first(service.spec) and file_images(spec) != file_images(service.spec):
         # the old tasks may still be running, and only a start brings their files back

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
+from shoal.core.data.volumes.returning_home import with_present_home
 from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.data.volumes.writers import as_deployed
@@ -233,7 +234,7 @@ def _undo(
             return replace(kept, outcome="already gone", warnings=("creating it would run it again",)), None
         return replace(kept, warnings=("it runs to completion, and restoring it would run it again",)), None
     if service is None:
-        spec = without_withdrawn_routes(spec, None, view.cluster())
+        spec = without_withdrawn_routes(with_present_home(view, spec), None, view.cluster())
         service = Service(id=new_id(), spec=spec, spec_version=1, scaling=first_scaling(spec))
         if change.deployed is not None:
             service = replace(service, deployed=change.deployed)

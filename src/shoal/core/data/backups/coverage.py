@@ -13,6 +13,7 @@ from shoal.core.data.backups.retention import retention_warnings
 from shoal.core.data.backups.subject import SWARM, Subject
 from shoal.core.data.backups.subjects import subjects, subjects_of
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.kinds import named_mounts
 from shoal.core.orchestrate.plan import Plan
 from shoal.core.services.data_sources import is_volume_name, mounted_data, sources_of
 from shoal.core.services.kept_mounts import kept_mounts
@@ -40,6 +41,9 @@ def plan_coverage(
         after = present.get(name) or replace(before, current=Protection.NONE)
         dropped_at_ns = now_ns if after.current < before.current else before.dropped_at_ns
         after = replace(after, best=max(before.best, after.current), dropped_at_ns=dropped_at_ns)
+        if name not in present and after.is_by_default and name != SWARM and not _is_mounted(view, name):
+            # nobody had asked for its backups, and it no longer changes
+            after = replace(after, best=Protection.NONE)
         if name not in present and not _may_exist(view, name, after):
             plan.add(COVERAGES.remove(view, name), f"{name}: its data is gone")
         elif after != stored.get(name):
@@ -121,6 +125,10 @@ def _coverage_by(backed_up: Iterable[Subject]) -> dict[str, Coverage]:
                 is_by_default=name not in chosen,
             )
     return found
+
+
+def _is_mounted(view: SwarmView, name: str) -> bool:
+    return any(name in dict(named_mounts(service)) for service in view.services_mounting(name))
 
 
 def _may_exist(view: SwarmView, name: str, coverage: Coverage) -> bool:

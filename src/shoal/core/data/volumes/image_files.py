@@ -44,6 +44,11 @@ def is_untouched(ledger: Ledger, path: str, found: Files) -> bool:
     return is_complete and all(digest in (before.get(name), after.get(name)) for name, digest in found.items())
 
 
+def has_own_files(of_image: Mapping[str, Files]) -> bool:
+    """An image with nothing but a `.gitkeep` at a mount point leaves that place to the tasks, and drops nothing."""
+    return any(not name.startswith(".") for files in of_image.values() for name in files)
+
+
 def wanted_files(found: Files, of_image: Files, *, is_overlapping: bool) -> dict[str, str]:
     """Return what an untouched directory gets. It loses nothing while a task of another image may still need it."""
     return {**found, **of_image} if is_overlapping else dict(of_image)
