@@ -51,6 +51,7 @@ MODULES = {
         "payloads",
         "history",
         "stacks",
+        "variables",
         "applications",
         "project_files",
         "one_offs",

@@ -96,11 +96,25 @@ def stack_and_rest(first: str | None, rest: tuple[str, ...], given: Mapping[str,
     """Split `[STACK] [SERVICE...]`."""
     with suppress(ShoalError):
         if first is not None and _may_be_in_project(given) and not _is_deployed(first):
-            project = _project(given)
+            project = project_with_service(first, given)
             # `stack build app` may be about to create the stack `app`
             if _is_in_files(first, project) and _is_deployed(_name_of(project)):
                 return _name_of(project), (first, *rest)
     return stack_name(first, given), rest
+
+
+def project_with_service(service: str, given: Mapping[str, Any]) -> Project:
+    """Load the project. A service that it lacks may be in a file that only the stack's stored variables name."""
+    from shoal.cli.stacks.files import read_project
+    from shoal.cli.stacks.stored_variables import stored_variables
+    from shoal.model.base import replace
+
+    project = _project(given)
+    # a token that only reads logs gets no variables
+    with suppress(ShoalError):
+        if not _is_in_files(service, project) and (stored := stored_variables(_name_of(project))):
+            return replace(read_project(given, stored), name=project.name, name_in_files=project.name_in_files)
+    return project
 
 
 def _is_in_files(name: str, project: Project) -> bool:

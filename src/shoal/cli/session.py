@@ -50,6 +50,14 @@ def confirm(warning: str, *, force: bool = False) -> None:
         raise SystemExit(0)
 
 
+def confirm_removal(warning: str, *, force: bool) -> None:
+    """Like `confirm`, but raises ShoalError: a job in CI has nobody to answer, and must not seem to have cleaned up."""
+    try:
+        confirm(warning, force=force)
+    except SystemExit:
+        raise ShoalError("nothing was removed: answer y, or use --force") from None
+
+
 def print_deleted(title: str, lines: Sequence[str]) -> None:
     """List what was removed, if anything."""
     if lines:

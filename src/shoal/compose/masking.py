@@ -30,28 +30,34 @@ class MaskedVariable(Masked):
         return self.partition("=")[0] + "=…"
 
 
-def passwords_in(variables: Mapping[str, str]) -> set[str]:
-    """Return the values that must not be printed, wherever they were interpolated."""
-    values = (value for name, value in variables.items() if name != "PWD" and looks_confidential(f"{name}={value}"))
+def passwords_in(variables: Mapping[str, str], stored_names: Collection[str] = ()) -> set[str]:
+    """Return the values that must not be printed, wherever they were interpolated. Any stored variable is one."""
+    values = [value for name, value in variables.items() if name != "PWD" and looks_confidential(f"{name}={value}")]
+    values += (variables[name] for name in stored_names if name != "COMPOSE_PROJECT_NAME")
     return {each for each in values if len(each) >= MIN_PASSWORD_CHARACTERS}
 
 
-def masked(one: ReadOnlyJson, other: ReadOnlyJson, passwords: Collection[str]) -> tuple[Any, Any]:
-    """Return two specs in which a value is masked if it may have a password in either."""
+def masked(
+    one: ReadOnlyJson, other: ReadOnlyJson, passwords: Collection[str], *, hides_variables: bool = False
+) -> tuple[Any, Any]:
+    """Return two specs in which a value is masked if it may have a password in either.
+
+    `hides_variables`: also those that are too short for one.
+    """
     known = set(passwords)
     for spec in (one, other):
         lines = spec.get("TaskTemplate", {}).get("ContainerSpec", {}).get("Env") or ()
         known |= passwords_in(dict(line.partition("=")[::2] for line in lines))
-    return _masked(one, other, "", known), _masked(other, one, "", known)
+    return _masked(one, other, "", known, hides_variables), _masked(other, one, "", known, hides_variables)
 
 
-def _masked(value: Any, counterpart: Any, field: str, passwords: Collection[str]) -> Any:
+def _masked(value: Any, counterpart: Any, field: str, passwords: Collection[str], hides_variables: bool) -> Any:
     def is_confidential(*words: str) -> bool:
         text = " ".join(words)
         return looks_confidential(text) or any(each in text for each in passwords)
 
     if field == "Env":
-        return _masked_variables(value or [], counterpart or [])
+        return _masked_variables(value or [], counterpart or [], hides_all=hides_variables)
     if field in _COMMANDS and value and is_confidential(*value, *(counterpart or ())):
         return Masked(value)
     if not isinstance(value, Mapping):
@@ -62,15 +68,15 @@ def _masked(value: Any, counterpart: Any, field: str, passwords: Collection[str]
             key: Masked(text) if is_confidential(key, text, others.get(key, "")) else text
             for key, text in value.items()
         }
-    return {key: _masked(each, others.get(key), key, passwords) for key, each in value.items()}
+    return {key: _masked(each, others.get(key), key, passwords, hides_variables) for key, each in value.items()}
 
 
-def _masked_variables(lines: list[str], others: list[str]) -> list[str]:
+def _masked_variables(lines: list[str], others: list[str], *, hides_all: bool) -> list[str]:
     """Any variable may have a password, unless its value is too short for one."""
     if len(lines) != len(others):
         # such lists are printed whole
         lines = [each for each in lines if each not in others]
-    return [_masked_variable(each) for each in lines]
+    return [MaskedVariable(each) if hides_all else _masked_variable(each) for each in lines]
 
 
 def _masked_variable(line: str) -> str:

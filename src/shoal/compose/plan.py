@@ -92,11 +92,17 @@ def _size(data: str | None) -> str:
 
 
 def forecast_change(
-    forecast: ReadOnlyJson, *, is_outside: bool = False, is_built: bool = False, passwords: Collection[str] = ()
+    forecast: ReadOnlyJson,
+    *,
+    is_outside: bool = False,
+    is_built: bool = False,
+    passwords: Collection[str] = (),
+    hides_variables: bool = False,
 ) -> PlannedChange:
     """Return the change to an existing service from the manager's forecast. `is_built`: its image is built first."""
     is_run = forecast["IsRun"]
-    fields = differences(*masked(forecast["After"], forecast["Before"], passwords), has_defaults=False)
+    specs = masked(forecast["After"], forecast["Before"], passwords, hides_variables=hides_variables)
+    fields = differences(*specs, has_defaults=False)
     if forecast["Kept"] and not forecast["Replaced"]:
         # the tasks stay, so their template is only spelled differently
         fields = [each for each in fields if not each.startswith("TaskTemplate.") or ".Placement." in each]
@@ -145,7 +151,12 @@ def _is_job(spec: ReadOnlyJson) -> bool:
 
 
 def service_change(
-    name: str, desired: ReadOnlyJson, current: ReadOnlyJson | None, passwords: Collection[str] = ()
+    name: str,
+    desired: ReadOnlyJson,
+    current: ReadOnlyJson | None,
+    passwords: Collection[str] = (),
+    *,
+    hides_variables: bool = False,
 ) -> PlannedChange:
     """Return the change to a service without a forecast: it is new, or would be refused.
 
@@ -154,10 +165,11 @@ def service_change(
         desired: the spec from the files.
         current: the current spec; None if the service doesn't exist.
         passwords: values that must not be printed.
+        hides_variables: no variable's value is printed, however short.
     """
     if current is None:
         return PlannedChange(kind="service", name=name, action=CREATE, is_run=_is_job(desired))
-    fields = differences(*masked(desired, current, passwords))
+    fields = differences(*masked(desired, current, passwords, hides_variables=hides_variables))
     return PlannedChange(
         kind="service",
         name=name,

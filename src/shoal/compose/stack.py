@@ -105,6 +105,7 @@ class Stack(Struct):
     may_finish: tuple[str, ...] = ()
     # values of variables that a plan must not print
     passwords: frozenset[str] = frozenset()
+    has_stored_variables: bool = False
     # by the secret's full name; its body has no data until the command has run
     secret_commands: dict[str, SecretCommand] = {}
 
@@ -164,7 +165,8 @@ def make_stack(
         notes=tuple(conversion.notes),
         may_finish=tuple(conversion.may_finish),
         warnings=tuple(conversion.warnings),
-        passwords=frozenset(passwords_in(project.variables)),
+        passwords=frozenset(passwords_in(project.variables, project.names_from_stored)),
+        has_stored_variables=project.stored is not None,
         secret_commands=commands,
     )
 

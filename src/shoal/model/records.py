@@ -57,6 +57,11 @@ class RecordKind(Generic[Value]):
         record = view.record(self._id(key))
         return 0 if record is None else record.meta.updated_at_ns
 
+    def version(self, view: RecordView, key: str) -> int:
+        """Return a number that every write of a record raises; 0 if there is none."""
+        record = view.record(self._id(key))
+        return 0 if record is None else record.meta.version
+
     def put(self, view: RecordView, key: str, value: Value) -> Action:
         """Return the action that stores a value. It fails if the record has changed since `view`."""
         created, before = self.create(key, value), view.record(self._id(key))

@@ -20,6 +20,7 @@ from shoal.model.tokens import (
     TOKENS,
     AuditEntry,
 )
+from shoal.model.variables import STACK_VARIABLES
 from shoal.store.apply import Change
 
 MAX_ENTRIES = 5_000
@@ -94,6 +95,8 @@ def _entry_of(change: Change, view: SwarmView) -> AuditEntry | None:
     old, new = change.old, change.new
     value, action = new or old, "create" if old is None else "remove" if new is None else "update"
     if isinstance(value, Record):
+        if value.topic == STACK_VARIABLES.topic:
+            return _entry_of_variables(change, STACK_VARIABLES.key_of(value), action)
         return _entry_of_record(value, action)
     if not isinstance(value, _AUDITED):
         return None
@@ -116,6 +119,15 @@ def _entry_of_record(record: Record, action: str) -> AuditEntry | None:
     token = TOKENS.decode(record)
     rights = (f"role:{token.role.name.lower()}", *(f"stack:{each}" for each in token.stacks), *token.grants)
     return AuditEntry(action=action, subject=f"token {token.name}", fields=_most_telling(rights))
+
+
+def _entry_of_variables(change: Change, stack: str, action: str) -> AuditEntry:
+    before, after = (
+        STACK_VARIABLES.decode(record).values if isinstance(record, Record) else {}
+        for record in (change.old, change.new)
+    )
+    names = sorted({name[:MAX_NAME_CHARACTERS] for name, _ in before.items() ^ after.items()})
+    return AuditEntry(action=action, subject=f"variables of {stack}", stack=stack, fields=_most_telling(names))
 
 
 def _most_telling(fields: Iterable[str]) -> tuple[str, ...]:

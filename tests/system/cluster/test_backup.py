@@ -25,6 +25,8 @@ def test_backup_and_restore(tmp_path):
         assert not file.exists()
         # the follower writes it, and what was written a moment before is in it
         create(first, "late", ["sleep", "999"], replicas=0)
+        (tmp_path / "shop.env").write_text("KEY=hunter2\n")
+        second.shoal("env", "push", "--env-file", str(tmp_path / "shop.env"), "shop")
         second.shoal("swarm", "backup", "--passphrase-file", str(passphrase), str(file))
         content = file.read_bytes()
         assert b"late" not in content
@@ -57,6 +59,7 @@ def test_backup_and_restore(tmp_path):
         assert "Swarm restored" in second.shoal(*restore, str(passphrase)).stdout
         assert node_id(second) == ids[second.address]
         assert {one["Spec"]["Name"] for one in get(second, "/services")} == {"web", "late"}
+        assert second.shoal("env", "pull", "--output", "-", "shop").stdout == "KEY=hunter2\n"
         # the worker finds it again, keeps its task, and takes new ones
         wait_for(lambda: nodes(second)[ids[worker.address]]["Status"]["State"] == "ready", "the worker is back")
         wait_for(lambda: nodes(second)[ids[first.address]]["Status"]["State"] == "down", "the other is missed")

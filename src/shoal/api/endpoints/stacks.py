@@ -39,6 +39,7 @@ from shoal.model.deployments import (
     TurnRequest,
 )
 from shoal.model.tokens import DEPLOY, VIEW, token_name_of
+from shoal.model.variables import STACK_VARIABLES
 from shoal.store.store import Planned
 from shoal.store.view import View
 
@@ -94,6 +95,7 @@ async def take_turn(request: web.Request) -> web.Response:
             "Last": heads[-1].number if heads else 0,
             "Outcome": outcome_of(own[-1].state) if own else "",
             "IsUnchecked": bool(own and own[-1].state.unchecked_sites),
+            "HasVariables": STACK_VARIABLES.version(view, stack) > 0,
             # only the command of 0.8 reads these four
             "Inputs": standing[-1].inputs if standing else (),
             "Origin": standing[-1].origin if standing else {},

@@ -12,7 +12,7 @@ import click
 from shoal.cli.commands.service import print_services, print_tasks
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.project_names import stack_name
-from shoal.cli.session import Column, confirm, connect, fail_with, filter_query, print_list
+from shoal.cli.session import Column, confirm_removal, connect, fail_with, filter_query, print_list
 from shoal.cli.stacks.objects import KINDS, found_by_stack, id_of
 from shoal.client.connection import Client, RemoteError
 from shoal.errors import ShoalError
@@ -94,7 +94,7 @@ def list_services(name: str | None, filter: tuple[str, ...], format: str | None,
 @command("rm", "[OPTIONS] [STACK...]", "Remove stacks")
 @flag("--detach", text="Do not wait for their tasks (default)", short="-d")
 @flag("--force", text="Don't ask before removing volumes, or a stack that isn't named", short="-f")
-@flag("--volumes", text="Also remove their volumes with all data, on all nodes", short="-v")
+@flag("--volumes", text="Also remove their volumes with all data, on all nodes, and their stored variables", short="-v")
 @flag("--wait", text="Wait until their tasks have gone")
 @click.argument("names", metavar="STACK", nargs=-1)
 def remove(
@@ -103,18 +103,22 @@ def remove(
     """Remove services, secrets, configs and networks of stacks, unless any of them can't go."""
     from shoal.cli.deployments.effects.removal import check_removal, remove_in_order
     from shoal.cli.services.stop_order import await_removed
+    from shoal.cli.stacks.stored_variables import path_of, stored_variables
 
     client, errors = connect(), list[str]()
     if not names:
         # a script whose variable is empty must not remove the project
         names = (stack_name(None),)
-        _confirm_removal(f"WARNING! This will remove the stack {names[0]}.", force=bool(force))
+        confirm_removal(f"WARNING! This will remove the stack {names[0]}.", force=bool(force))
     stacks = {name: {kind: found_by_stack(client, kind, name) for kind in KINDS} for name in names}
     # one stack may use what another has
     found = {kind: dict(sorted(pair for each in stacks.values() for pair in each[kind].items())) for kind in KINDS}
     ids = {kind: [id_of(kind, item) for item in found[kind].values()] for kind in KINDS}
     check_removal(client, ids, is_confirmed=bool(force))
-    doomed = _confirmed_volumes(client, names, force=bool(force)) if volumes else {}
+    with_variables = [name for name in names if stored_variables(name, with_values=False) is not None]
+    doomed, doomed_variables = (
+        _confirmed_data(client, names, with_variables, force=bool(force)) if volumes else ({}, [])
+    )
 
     def delete(kind: str, item_name: str) -> bool:
         click.echo(f"Removing {kind} {item_name}")
@@ -131,7 +135,7 @@ def remove(
         for item_name in found[kind]:
             delete(kind, item_name)
     for name, own in stacks.items():
-        if not any(own.values()) and not doomed.get(name):
+        if not any(own.values()) and not doomed.get(name) and name not in with_variables:
             click.echo(f"Nothing found in stack: {name}", err=True)
         if errors and found_by_stack(client, "service", name):
             continue
@@ -143,11 +147,19 @@ def remove(
         if name in doomed:
             for each in client.delete(f"/shoal/stacks/{name}/volumes", {"volume": tuple(doomed[name])}):
                 click.echo(f"Removed volume {each['Name']} on node {each['Node']}")
+        if name in doomed_variables:
+            client.delete(path_of(name))
+            click.echo(f"Removed the stored variables of {name}")
+        elif name in with_variables:
+            click.echo(f"Keeping the stored variables of {name}; `shoal env unset --all {name}` removes them")
     fail_with(errors)
 
 
-def _confirmed_volumes(client: Client, stacks: tuple[str, ...], *, force: bool) -> dict[str, list[str]]:
-    """Return the volumes to remove by their stacks, before anything is removed."""
+def _confirmed_data(
+    client: Client, stacks: tuple[str, ...], with_variables: list[str], *, force: bool
+) -> tuple[dict[str, list[str]], list[str]]:
+    """Return the volumes to remove by their stacks, and the stacks whose variables go, before anything is removed."""
+    doomed_variables = []
     # a server may yet save its first file when it stops
     doomed: dict[str, list[str]] = {name: [] for name in stacks}
     lines = ["WARNING! This will remove these volumes with all their data:"]
@@ -159,13 +171,9 @@ def _confirmed_volumes(client: Client, stacks: tuple[str, ...], *, force: bool) 
             else:
                 doomed[name].append(each["Name"])
                 lines.append(f"  {each['Name']} on node {each['Node']}")
-    _confirm_removal("\n".join(lines), force=force or not any(doomed.values()))
-    return doomed
-
-
-def _confirm_removal(warning: str, *, force: bool) -> None:
-    try:
-        confirm(warning, force=force)
-    except SystemExit:
-        # a job in CI has nobody to answer, and must not seem to have cleaned up
-        raise ShoalError("nothing was removed: answer y, or use --force") from None
+        # a volume that stays may need its password
+        if name in with_variables and len(doomed[name]) == len(volumes):
+            doomed_variables.append(name)
+    lines += (f"It will remove the stored variables of {name}." for name in doomed_variables)
+    confirm_removal("\n".join(lines), force=force or not (any(doomed.values()) or doomed_variables))
+    return doomed, doomed_variables

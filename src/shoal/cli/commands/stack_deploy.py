@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from shoal.cli.grammar import WrongWords, command, flag, flags
-from shoal.cli.project_names import stack_and_rest, stack_name
+from shoal.cli.project_names import project_with_service, stack_and_rest, stack_name
 from shoal.cli.services.one_off import one_off_flags
 from shoal.cli.session import connect
 from shoal.language.values import parse_positive_duration
@@ -90,15 +90,16 @@ def plan(name: str | None, **given: Any) -> None:
     workflow.plan(given, name, policy.DEPLOY)
 
 
-@command("config", "[OPTIONS]", "Show the files as one, with variables replaced")
+@command("config", "[OPTIONS] [STACK]", "Show the files as one, with variables replaced")
 @_files
 @flag("--skip-interpolation", text="Leave variables as they are")
-def config(skip_interpolation: bool | None, **given: Any) -> None:
-    """Check and print the project; this needs no daemon."""
+@click.argument("name", metavar="STACK", required=False)
+def config(name: str | None, skip_interpolation: bool | None, **given: Any) -> None:
+    """Check and print the project; without a stack, this needs no daemon."""
     from shoal.cli.stacks.config import print_project
     from shoal.cli.stacks.options import project_selection
 
-    print_project(project_selection(given), skip_interpolation=bool(skip_interpolation))
+    print_project(project_selection(given), name or "", skip_interpolation=bool(skip_interpolation))
 
 
 @command("build", "[OPTIONS] [STACK] [SERVICE...]", "Build the images of a stack, and deploy nothing")
@@ -140,13 +141,12 @@ def run(first: str, words: tuple[str, ...], **given: Any) -> None:
 
 def _stack_and_command(first: str, rest: tuple[str, ...], given: dict[str, Any]) -> tuple[str, tuple[str, ...]]:
     """Split `[STACK] SERVICE [COMMAND...]`, also before the first deployment."""
-    from shoal.cli.stacks.files import read_project
     from shoal.cli.stacks.objects import found_by_stack
 
     stack, words = stack_and_rest(first, rest, given)
     if stack != first or found_by_stack(connect(), "service", first):
         return stack, words
-    project = read_project(given)
+    project = project_with_service(first, given)
     services = {*(project.values.get("services") or ()), *project.inactive_services}
     # a project may be named after one of its services
     is_project = first == project.name_in_files and not services.isdisjoint(rest[:1])

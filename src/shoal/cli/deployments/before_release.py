@@ -23,6 +23,8 @@ from shoal.cli.stacks.files import load_project, read_project
 from shoal.cli.stacks.image_choices import warn_of_replaced_images
 from shoal.cli.stacks.options import LoginSending, project_selection, stack_options
 from shoal.cli.stacks.project_files.uploads import deployed_files, shown
+from shoal.cli.stacks.stored_env_file import announce_stored
+from shoal.cli.stacks.stored_variables import stored_variables
 from shoal.compose.builds import image_builds, with_bases
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.plan import CREATE, PlannedChange
@@ -36,7 +38,8 @@ from shoal.model.containers.project_files import (
 
 
 def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
-    project = load_project(*project_selection(given), name=stack)
+    project = load_project(*project_selection(given), name=stack, stored=stored_variables(stack))
+    announce_stored(project)
     for warning in project.warnings:
         click.echo(f"warning: {warning}", err=True)
     builds = {build.service: build for build in image_builds(project, stack)}
@@ -55,15 +58,18 @@ def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
 
 def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]) -> None:
     body, name = one_off_request(words, given), scoped_name(stack, service)
+    stored = stored_variables(stack)
     # as with `docker compose run`, naming a service activates its profile
-    project = read_project(given)
+    project = read_project(given, stored)
     profiles = (*project.profiles, *project.inactive_services.get(service, ()))
     options = stack_options({**given, "profile": profiles, "prune": False}, STACK_DEPLOY.building, LoginSending.NEEDED)
     # standard output is the command's, which may be a dump
     with redirect_stdout(sys.stderr):
         # it changes no service, so it needs nobody's consent
         consent = Consent(is_given=False, refuses=False, is_dry_run=True)
-        plan = prepare_deployment(Request(options, stack, consent, is_stack_named=True), will_deploy=True)
+        plan = prepare_deployment(
+            Request(options, stack, consent, is_stack_named=True, stored=stored), will_deploy=True
+        )
         if name not in plan.specs:
             raise InvalidArgument(f"the files have no service {service}: check its name")
         if obstacles := plan.refusals():

@@ -114,11 +114,14 @@ def _service_change(current: CurrentStack, stack: Stack, name: str, forecast: Re
     if forecast is not None:
         named = {key: with_network_names(forecast[key], current.networks) for key in ("Before", "After")}
         return forecast_change(
-            {**forecast, **named}, is_built=desired["Labels"][IMAGE_LABEL] in current.built, passwords=stack.passwords
+            {**forecast, **named},
+            is_built=desired["Labels"][IMAGE_LABEL] in current.built,
+            passwords=stack.passwords,
+            hides_variables=stack.has_stored_variables,
         )
     item = current.by_kind["service"].get(name)
     deployed = None if item is None else _in_file_terms(item["Spec"], current.networks)
-    return service_change(name, desired, deployed, stack.passwords)
+    return service_change(name, desired, deployed, stack.passwords, hides_variables=stack.has_stored_variables)
 
 
 def _in_order(current: CurrentStack, stack: Stack) -> list[str]:

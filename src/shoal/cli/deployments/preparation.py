@@ -36,6 +36,7 @@ from shoal.cli.stacks.relative_folders import with_stack_folders
 from shoal.cli.stacks.secret_commands import with_command_outputs
 from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
+from shoal.cli.stacks.stored_env_file import announce_stored
 from shoal.cli.stacks.validation import raise_file_errors, split_invalid
 from shoal.cli.windows import local_path
 from shoal.client.connection import Client
@@ -53,18 +54,20 @@ from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.base import replace
 from shoal.model.deployments import LiveRelease, Remark
 from shoal.model.stacks.effects import Effect
+from shoal.model.variables import StoredVariables
 
 RESOLVES = ("always", "changed", "never")
 QUESTION, NOT_DEPLOYED = "Deploy anyway?", "nothing was deployed"
 
 
 class Request(NamedTuple):
-    """What a command asks for."""
+    """What a command asks for. `stored`: the stack's variables, if the swarm has any."""
 
     options: StackOptions
     stack: str
     consent: Consent
     is_stack_named: bool = False
+    stored: StoredVariables | None = None
 
 
 class PreparedDeployment(NamedTuple):
@@ -213,7 +216,8 @@ def _read_draft(request: Request, *, will_deploy: bool) -> _Draft:
     """Read the files, and adapt them to the swarm. Raises InvalidArgument with all their errors."""
     options, name, consent, problems = request.options, request.stack, request.consent, Problems()
     builds_named_images = options.building in (Building.USUAL, Building.EVERYTHING)
-    project, desired = load_stack(name, *options.selection, problems, builds=builds_named_images)
+    project, desired = load_stack(name, *options.selection, problems, builds=builds_named_images, stored=request.stored)
+    announce_stored(project)
     if len(project.files) > len(options.selection.compose_files):
         click.echo(f"Reading {', '.join(project.files)}")
     if options.allows_commands is None or problems.messages:

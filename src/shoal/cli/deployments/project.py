@@ -44,7 +44,8 @@ NOT_RUN_AGAIN = "completed earlier, not run again"
 
 def deploy(request: Request, turn: Turn, given: Json, began_at: float) -> None:
     """Exit with 1 unless the deployment is live and its stack works."""
-    client, stack, quiet, project = connect(), request.stack, bool(given["quiet"]), read_project(given)
+    client, stack, quiet = connect(), request.stack, bool(given["quiet"])
+    project = read_project(given, request.stored)
     checkout = read_checkout(project.directory, paths_of(project))
     say(_opening_line(f"Deploying {stack} to {client.get('/info')['Name']}", checkout))
     board = Board(["build", *(project.values.get("services") or ())], quiet=quiet)

@@ -35,6 +35,8 @@ class Turn(NamedTuple):
     unguarded: tuple[str, ...] = ()
     # the last deployment is live, but the check of its routes couldn't finish
     is_unchecked: bool = False
+    # the stack has stored variables
+    has_variables: bool = False
 
 
 @contextmanager
@@ -54,8 +56,8 @@ def turn_for(client: Client, stack: str, timeout_ns: int | None, *, takes_over: 
 
     threading.Thread(target=renew, daemon=True).start()
     try:
-        is_unchecked = found.get("IsUnchecked", False)
-        yield Turn(client_id, found["Last"], found["Outcome"], tuple(found["Unguarded"]), is_unchecked)
+        is_unchecked, has_variables = found.get("IsUnchecked", False), found.get("HasVariables", False)
+        yield Turn(client_id, found["Last"], found["Outcome"], tuple(found["Unguarded"]), is_unchecked, has_variables)
     finally:
         is_over.set()
         with suppress(ShoalError):

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 
 from shoal.cli.deployments import project as until_verdict
 from shoal.cli.deployments.effects.consent import Consent
@@ -18,12 +19,18 @@ from shoal.cli.session import connect
 from shoal.cli.stacks.files import read_project
 from shoal.cli.stacks.git.checkout import paths_of, read_checkout
 from shoal.cli.stacks.options import stack_options
+from shoal.cli.stacks.stored_variables import stored_variables
 from shoal.client.connection import DaemonUnreachable, RemoteError
+from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.json_types import Json
 
 
 def plan(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
-    show_plan(prepare_deployment(_request(given, name, policy, is_dry_run=True)))
+    request = _request(given, name, policy, is_dry_run=True)
+    with _file_errors_first(request):
+        request = request._replace(stored=stored_variables(request.stack))
+    _check_name(request, given, policy)
+    show_plan(prepare_deployment(request))
 
 
 def deploy(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
@@ -34,12 +41,11 @@ def deploy(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
     request = _request(given, name, policy, is_dry_run=False)
     stack = request.stack
     with ExitStack() as held:
-        try:
+        with _file_errors_first(request):
             turn = held.enter_context(turn_for(client, stack, given["timeout"], takes_over=bool(given["take_over"])))
-        except (DaemonUnreachable, RemoteError):
-            # the errors of the files come first, and need no swarm
-            prepare_deployment(request)
-            raise
+            # only now, since they may change while this deployment waits for another
+            request = request._replace(stored=stored_variables(stack) if turn.has_variables else None)
+        _check_name(request, given, policy)
         if policy.undoes_failure:
             until_verdict.deploy(request, turn, given, began_at)
             return
@@ -58,7 +64,24 @@ def deploy(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
 
 def _request(given: Json, name: str | None, policy: DeploymentPolicy, *, is_dry_run: bool) -> Request:
     options, stack = stack_options(given, policy.building, policy.login_sending), stack_name(name, given)
-    if policy.refuses_losses and name is not None:
-        check_is_no_service(name, read_project(given))
     consent = Consent(is_given=bool(given["accept_losses"]), refuses=policy.refuses_losses, is_dry_run=is_dry_run)
     return Request(options, stack, consent, is_stack_named=name is not None)
+
+
+def _check_name(request: Request, given: Json, policy: DeploymentPolicy) -> None:
+    if policy.refuses_losses and request.is_stack_named:
+        check_is_no_service(request.stack, read_project(given, request.stored))
+
+
+@contextmanager
+def _file_errors_first(request: Request) -> Iterator[None]:
+    """The errors of the files need no swarm. But what they lack may be among the variables that the swarm has."""
+    try:
+        yield
+    except (DaemonUnreachable, RemoteError) as error:
+        try:
+            prepare_deployment(request)
+        except (InvalidArgument, NotFound) as in_files:
+            caveat = f"The files were read without any variables that the swarm may have for them: {error.message}"
+            raise InvalidArgument(f"{in_files.message}\n{caveat}") from None
+        raise

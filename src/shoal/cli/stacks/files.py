@@ -4,23 +4,26 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import click
 
 from shoal.cli.stacks.git.view import followed
+from shoal.cli.stacks.stored_env_file import as_env_file
 from shoal.cli.windows import local_path, posix_path
 from shoal.compose.loading.project import Loader, Project
-from shoal.compose.loading.selection import Disk, Selection, select_files
+from shoal.compose.loading.selection import Disk, Selection, select_files, select_with_stored
+from shoal.compose.loading.stored_variables import env_file_text
 from shoal.compose.problems import Problems, without_repeats
 from shoal.compose.recipes.expansion import with_recipes
 from shoal.compose.stack import Stack, make_stack
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.user_files import read_limited
 from shoal.model.base import replace
+from shoal.model.variables import StoredVariables
 
 # for checking files that aren't being deployed
 _ANY_NAME = "stack"
@@ -48,6 +51,26 @@ def read_file(path: str) -> bytes:
         raise InvalidArgument(f"{path}: {error.strerror}") from None
 
 
+def read_once() -> Callable[[str], bytes]:
+    """Return the command's `read_file`. A file may be a pipe, and a command may load the project for its name first."""
+    context, read = click.get_current_context(silent=True), cache(read_file)
+    return read if context is None else cast("Callable[[str], bytes]", context.meta.setdefault("read_file", read))
+
+
+def choose_files(
+    files: Sequence[str],
+    env_files: Sequence[str],
+    stored: StoredVariables | None = None,
+    read: Callable[[str], bytes] | None = None,
+) -> Selection:
+    """Complete what the flags name. Raises like `load_project`."""
+    given = Selection([posix_path(part) for value in files for part in value.split(",") if part], env_files)
+    disk = Disk(read or read_once(), _is_file, os.pathsep, posix_path(str(Path.cwd())))
+    if stored is None:
+        return select_files(given, os.environ, disk)
+    return select_with_stored(given, os.environ, disk, env_file_text(stored.values))
+
+
 def load_project(
     files: Sequence[str],
     env_files: Sequence[str],
@@ -57,6 +80,7 @@ def load_project(
     replaces_variables: bool = True,
     problems: Problems | None = None,
     variables: Mapping[str, str] | None = None,
+    stored: StoredVariables | None = None,
 ) -> Project:
     """Load a project.
 
@@ -68,19 +92,14 @@ def load_project(
         replaces_variables: False leaves `${NAME}` as it is.
         problems: gets the errors after which loading can go on; without it, they are raised.
         variables: override those of the environment.
+        stored: the stack's variables, which take the place of `.env`.
 
     Raises:
         InvalidArgument: an error in a file.
         NotFound: a file doesn't exist.
     """
-    paths = [posix_path(part) for value in files for part in value.split(",") if part]
-    # a file may be a pipe, and a command may load the project for its name before it deploys it
-    context = click.get_current_context(silent=True)
-    read = cache(read_file)
-    if context is not None:
-        read = context.meta.setdefault("read_file", read)
-    directory = posix_path(str(Path.cwd()))
-    chosen = select_files(Selection(paths, env_files), os.environ, Disk(read, _is_file, os.pathsep, directory))
+    read, directory = read_once(), posix_path(str(Path.cwd()))
+    chosen = choose_files(files, env_files, stored, read)
     loader = Loader(
         read,
         {**os.environ, **(variables or {})},
@@ -89,9 +108,16 @@ def load_project(
         name=name,
         replaces_variables=replaces_variables,
         problems=problems,
+        stored=None if stored is None else as_env_file(env_file_text(stored.values), chosen),
     )
     project = loader.load([posix_path(path) for path in chosen.files], env_files=chosen.env_files)
-    return replace(project, warnings=(*chosen.warnings, *project.warnings), are_files_named=chosen.are_files_named)
+    return replace(
+        project,
+        warnings=(*chosen.warnings, *project.warnings),
+        are_files_named=chosen.are_files_named,
+        stored=stored,
+        replaced_files=tuple(chosen.replaced_files),
+    )
 
 
 def _is_file(path: str) -> bool:
@@ -108,6 +134,7 @@ def load_stack(
     problems: Problems,
     *,
     builds: bool = False,
+    stored: StoredVariables | None = None,
 ) -> tuple[Project, Stack]:
     """Load a stack, printing warnings to standard error.
 
@@ -115,7 +142,7 @@ def load_stack(
     """
     warnings: Sequence[str] = ()
     try:
-        project = load_project(files, env_files, profiles, name=name, problems=problems)
+        project = load_project(files, env_files, profiles, name=name, problems=problems, stored=stored)
         warnings = project.warnings
         project = with_recipes(project)
         stack = make_stack(project, name or _ANY_NAME, read_file, builds, problems)
@@ -131,7 +158,7 @@ def load_stack(
             click.echo(f"warning: {warning}", err=True)
 
 
-def read_project(given: Mapping[str, Any]) -> Project:
+def read_project(given: Mapping[str, Any], stored: StoredVariables | None = None) -> Project:
     """Load the project that a command's flags name, for its names. Whoever deploys it reports its errors."""
     files = (given.get(key, ()) for key in ("compose_file", "env_file", "profile"))
-    return load_project(*files, problems=Problems())
+    return load_project(*files, problems=Problems(), stored=stored)

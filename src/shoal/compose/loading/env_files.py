@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 from collections import ChainMap
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
 
 from shoal.compose.loading.inputs import Inputs
 from shoal.compose.loading.interpolation import Variables
@@ -22,6 +23,14 @@ _ESCAPED = {
     "a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", '"': '"', "\\": "\\",
     "$": "$$",  # variables are replaced later
 }  # fmt: skip
+
+
+class Assignment(NamedTuple):
+    """`value`: with `$$` for each literal dollar sign; None for a name alone."""
+
+    name: str
+    value: str | None
+    line: int
 
 
 def parse_env_file(
@@ -49,14 +58,30 @@ def parse_env_file(
     Raises:
         InvalidArgument: a malformed line or an unclosed quote; names file and line.
     """
-    text = "\n".join(lines_of(text))
     found: dict[str, str] = {}
     variables = Variables(ChainMap(dict(environment), found, dict(earlier or {})), inputs=inputs)
+    for name, value, line in assignments_of(text, file):
+        if value is None:
+            if name in variables.values:
+                found[name] = variables.values[name]
+            continue
+        known = len(variables.unset)
+        try:
+            found[name] = variables.text(value)
+        except ValueError as error:
+            raise InvalidArgument(f"{file}:{line}: {error}") from None
+        for unset in variables.unset[known:]:
+            # what follows a dollar sign in a password is a part of that password
+            what = f"a variable in {name}" if looks_confidential(name) else f"the variable {unset}"
+            warn(f"{file}:{line}: {what} is not set; write $$ for a dollar sign")
+    return found
+
+
+def assignments_of(text: str, file: str) -> Iterator[Assignment]:
+    """Yield what an env file says, without replacing variables. Raises like `parse_env_file`."""
+    text = "\n".join(lines_of(text))
     position, counted, line = 0, 0, 1
-    while True:
-        position = _next_statement(text, position)
-        if position == len(text):
-            return found
+    while (position := _next_statement(text, position)) < len(text):
         line, counted = line + text.count("\n", counted, position), position
         if export := _EXPORT.match(text, position):
             position = export.end()
@@ -66,23 +91,13 @@ def parse_env_file(
             raise InvalidArgument(f'{file}:{line}: "{written}" is not of the form NAME=VALUE')
         if not name["sign"]:
             position = name.end()
-            if name["name"] in variables.values:
-                found[name["name"]] = variables.values[name["name"]]
+            yield Assignment(name["name"], None, line)
             continue
         try:
             value, is_literal, position = _value(text, name.end())
-            if not is_literal:
-                known = len(variables.unset)
-                value = variables.text(value)
-                for unset in variables.unset[known:]:
-                    # what follows a dollar sign in a password is a part of that password
-                    what = (
-                        f"a variable in {name['name']}" if looks_confidential(name["name"]) else f"the variable {unset}"
-                    )
-                    warn(f"{file}:{line}: {what} is not set; write $$ for a dollar sign")
         except ValueError as error:
             raise InvalidArgument(f"{file}:{line}: {error}") from None
-        found[name["name"]] = value
+        yield Assignment(name["name"], value.replace("$", "$$") if is_literal else value, line)
 
 
 def parse_raw_env_file(text: str, environment: Mapping[str, str]) -> dict[str, str]:

@@ -34,6 +34,7 @@ class EnvironmentFiles:
         variables: of the project, for names without a value.
         warn: called with each warning.
         problems: gets the files that are missing.
+        is_stored: whether the stack's stored variables stand for a file.
     """
 
     def __init__(
@@ -43,7 +44,9 @@ class EnvironmentFiles:
         warn: Callable[[str], None],
         problems: Problems,
         inputs: Inputs,
+        is_stored: Callable[[str], bool],
     ) -> None:
+        self._is_stored = is_stored
         self._inputs = inputs
         self._problems = problems
         self._read = read
@@ -105,11 +108,13 @@ class EnvironmentFiles:
             else:
                 self._inputs.note_file(name, None)
             return {}
-        self._inputs.note_file(name, text)
+        is_stored = self._is_stored(name)
+        self._inputs.note_file(name, text, is_stored=is_stored)
         variables = {**own, **self._variables}
         found = (
             parse_raw_env_file(text, {**earlier, **variables})
-            if is_raw
+            # the quotes in the text of stored variables are Shoal's own
+            if is_raw and not is_stored
             else parse_env_file(text, name, variables, self._warn, self._inputs, earlier=earlier)
         )
         if any(is_encrypted(value) for key, value in found.items() if key not in own and key != SOPS_CHECKSUM):

@@ -17,6 +17,7 @@ class Inputs:
         empty: those that are set to nothing.
         given_as_default: those whose value is the one that the file has for them anyway.
         env_file_texts: the content of each `env_file` that was read.
+        stored_files: those of them for which the stack's stored variables have stood.
         gaps: the missing variables of lines such as `KEY=value` in a service's environment, by those lines.
         used_by_line: all variables of such lines.
         used_by_image: the variables in the names of images, by those names.
@@ -30,6 +31,7 @@ class Inputs:
         self.empty: set[str] = set()
         self.given_as_default: set[str] = set()
         self.env_file_texts: dict[str, str] = {}
+        self.stored_files: set[str] = set()
         self.gaps: dict[str, list[str]] = {}
         self.used_by_line: dict[str, set[str]] = {}
         self.used_by_image: dict[str, set[str]] = {}
@@ -46,12 +48,14 @@ class Inputs:
         else:
             self.missing.append(name)
 
-    def note_file(self, path: str, content: str | None) -> None:
+    def note_file(self, path: str, content: str | None, *, is_stored: bool = False) -> None:
         # the same in every checkout
         name = f"./{posixpath.relpath(path, self.directory)}"
         self.note(name, content)
         if content is not None:
             self.env_file_texts[name] = content
+        if is_stored:
+            self.stored_files.add(name)
 
     def note_value(self, path: str, text: str, used: set[str], missing: list[str]) -> None:
         """Remember of which variables the value at a path of a file is made, and which of them it lacks."""

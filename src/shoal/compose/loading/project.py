@@ -40,10 +40,12 @@ from shoal.compose.loading.interpolation import Variables
 from shoal.compose.loading.merging import merge, without, without_repetitions
 from shoal.compose.loading.paths import absolute_path, seen_from_outside, with_paths
 from shoal.compose.loading.profiles import active_profiles, split_by_profiles
+from shoal.compose.loading.stored_variables import STORED, StoredEnvFile
 from shoal.compose.problems import Problems
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.user_text import decode_text
 from shoal.model.base import Struct
+from shoal.model.variables import StoredVariables
 
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
 TOP_KEYS = frozenset({*SECTIONS, "version", "name", "include", "models"})
@@ -85,6 +87,10 @@ class Project(Struct):
     profiles: tuple[str, ...] = ()
     # by `secrets.NAME` or `configs.NAME`: the variables of the included project that defines that object
     variables_of_objects: dict[str, Mapping[str, str]] = {}
+    # what has taken the place of `.env`, those of its variables that nothing overrides, and the paths of such files
+    stored: StoredVariables | None = None
+    names_from_stored: frozenset[str] = frozenset()
+    replaced_files: tuple[str, ...] = ()
 
     def variable_of(self, section: str, key: str, name: str) -> str | None:
         """Return the variable that a secret or config names in `environment`."""
@@ -103,6 +109,7 @@ class Loader:
         name: of the project; if empty, it comes from the environment or the files.
         replaces_variables: False leaves `${NAME}` as it is and doesn't read env files.
         problems: gets the errors after which loading can go on; without it, `load` raises them.
+        stored: the stack's variables, which come before those of any env file.
     """
 
     def __init__(
@@ -115,7 +122,9 @@ class Loader:
         name: str = "",
         replaces_variables: bool = True,
         problems: Problems | None = None,
+        stored: StoredEnvFile | None = None,
     ) -> None:
+        self._stored = stored
         self._raises = problems is None
         self._problems = problems or Problems()
         self._replaces_variables = replaces_variables
@@ -150,7 +159,9 @@ class Loader:
         """
         directory = posixpath.dirname(paths[0]) if paths[0] != "-" else ""
         self._inputs.directory = self._absolute(directory)
-        values = self._variables(directory, env_files, self._environment)
+        stored_text = self._stored.text if self._stored else ""
+        stored = parse_env_file(stored_text, STORED, self._environment)
+        values = self._variables(directory, env_files, self._environment, stored)
         documents = [document.values for path in paths for document in self._parsed(path)]
         stated = values.get(NAME_VARIABLE) or _name_in(documents, values)
         name, name_in_files = self._name or stated, stated or _name_of_directory(self._absolute(directory))
@@ -183,6 +194,7 @@ class Loader:
             inactive_services=inactive_services,
             profiles=profiles,
             variables_of_objects=self._variables_of_objects,
+            names_from_stored=frozenset(name for name in stored if stored[name] == values[name]),
         )
 
     def _absolute(self, directory: str) -> str:
@@ -209,15 +221,23 @@ class Loader:
 
     # -- files
 
+    def _is_stored(self, path: str) -> bool:
+        return self._stored is not None and self._stored.replaces(self._absolute(path))
+
     def _read(self, path: str) -> bytes:
-        content = self._read_file(path)
-        self._files[self._absolute(path).removeprefix(f"{self._directory}/")] = None
+        if self._stored is not None and self._is_stored(path):
+            content = self._stored.text.encode()
+        else:
+            content = self._read_file(path)
+            self._files[self._absolute(path).removeprefix(f"{self._directory}/")] = None
         self._expansion_limit.count(path, values=content.count(b"\n"), characters=len(content))
         return content
 
-    def _variables(self, directory: str, env_files: Sequence[str] | None, outer: Mapping[str, str]) -> dict[str, str]:
-        """Return the variables of a project; `outer` takes precedence over its `.env`."""
-        found: dict[str, str] = {}
+    def _variables(
+        self, directory: str, env_files: Sequence[str] | None, outer: Mapping[str, str], stored: Mapping[str, str]
+    ) -> dict[str, str]:
+        """Return the variables of a project; `outer` takes precedence over its env files, and these over `stored`."""
+        found = dict(stored)
         for path in (posixpath.join(directory, ".env"),) if env_files is None else env_files:
             self._private_files.add(self._absolute(path))
             try:
@@ -319,7 +339,7 @@ class Loader:
         named_by = entry
         try:
             env_paths = [posixpath.join(directory, path) for path in env_files]
-            variables = self._variables(own_directory, env_paths or None, outer)
+            variables = self._variables(own_directory, env_paths or None, outer, {})
             named_by = fields["path"]
             project = self._merged(paths, own_directory, variables, depth + 1)
         except NotFound as error:
@@ -348,7 +368,7 @@ class Loader:
         services = values.get("services")
         if not isinstance(services, Map):
             return values
-        files = EnvironmentFiles(self._read, variables, self._warn, self._problems, self._inputs)
+        files = EnvironmentFiles(self._read, variables, self._warn, self._problems, self._inputs, self._is_stored)
         complete = Map(services, services.positions)
         for name, service in services.items():
             if not isinstance(service, Map):

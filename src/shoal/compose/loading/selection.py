@@ -10,6 +10,7 @@ from typing import NamedTuple
 from shoal.compose.loading.default_names import DEFAULT_FILES, searched_folders
 from shoal.compose.loading.env_files import parse_env_file
 from shoal.compose.loading.environment import ReadFile
+from shoal.compose.loading.stored_variables import STORED
 from shoal.errors import InvalidArgument
 from shoal.lib.user_text import decode_text
 
@@ -20,12 +21,13 @@ _OVERRIDES = (
 
 
 class Selection(NamedTuple):
-    """In both lists, later files override earlier ones."""
+    """Later files override earlier ones. `replaced_files`: the `.env` files for which stored variables stand."""
 
     files: Sequence[str]
     env_files: Sequence[str]
     warnings: Sequence[str] = ()
     are_files_named: bool = True
+    replaced_files: Sequence[str] = ()
 
 
 class Disk(NamedTuple):
@@ -71,9 +73,41 @@ def select_files(given: Selection, environment: Mapping[str, str], disk: Disk) -
     return Selection(files, env_files(folder, ""), [*warnings, *_warnings(names, in_folder)], are_files_named=False)
 
 
+def select_with_stored(given: Selection, environment: Mapping[str, str], disk: Disk, stored: str) -> Selection:
+    """Like `select_files`, with the text of a stack's stored variables in place of any `.env`."""
+    named = given.env_files or _split(environment.get("COMPOSE_ENV_FILES", ""), ",")
+    variables = _variables(named, environment, disk, parse_env_file(stored, STORED, environment))
+    folders = []
+    if given.files:
+        chosen = Selection(given.files, named)
+    elif _listed_names(variables, disk):
+        folders.append(_folder_of_listed_files(variables, disk))
+        chosen = Selection(_listed_files(folders[0], variables, disk), named)
+    else:
+        chosen = select_files(Selection((), named), {**environment, "COMPOSE_DISABLE_ENV_FILE": "1"}, disk)
+    folders.append(posixpath.dirname(chosen.files[0]))
+    return chosen._replace(replaced_files=[posixpath.join(folder, ".env") for folder in folders])
+
+
+def _folder_of_listed_files(variables: Mapping[str, str], disk: Disk) -> str:
+    """No `.env` shows where a stored COMPOSE_FILE starts from, so it is the nearest folder that has those files."""
+    here = PurePosixPath(disk.directory)
+    for path in searched_folders(here, disk.has_file):
+        folder = "" if path == here else str(path)
+        if all(disk.has_file(posixpath.join(folder, name)) for name in _listed_names(variables, disk)):
+            return folder
+        # the project further up is another one
+        if any(disk.has_file(posixpath.join(folder, name)) for name in DEFAULT_FILES):
+            return folder
+    return ""
+
+
+def _listed_names(variables: Mapping[str, str], disk: Disk) -> list[str]:
+    return _split(variables.get("COMPOSE_FILE", ""), variables.get("COMPOSE_PATH_SEPARATOR") or disk.separator)
+
+
 def _listed_files(folder: str, variables: Mapping[str, str], disk: Disk) -> list[str]:
-    names = _split(variables.get("COMPOSE_FILE", ""), variables.get("COMPOSE_PATH_SEPARATOR") or disk.separator)
-    files = [name if name == "-" else posixpath.join(folder, name) for name in names]
+    files = [name if name == "-" else posixpath.join(folder, name) for name in _listed_names(variables, disk)]
     if missing := [file for file in files if file != "-" and not disk.has_file(file)]:
         raise InvalidArgument(f"COMPOSE_FILE: there is no file {missing[0]}; correct the variable, or use -c")
     return files
@@ -83,8 +117,10 @@ def _split(text: str, separator: str) -> list[str]:
     return [each.strip() for each in text.split(separator) if each.strip()]
 
 
-def _variables(paths: Sequence[str], environment: Mapping[str, str], disk: Disk) -> dict[str, str]:
-    found: dict[str, str] = {}
+def _variables(
+    paths: Sequence[str], environment: Mapping[str, str], disk: Disk, stored: Mapping[str, str] | None = None
+) -> dict[str, str]:
+    found = dict(stored or {})
     for path in paths:
         found |= parse_env_file(decode_text(disk.read(path), path), path, environment, earlier=found)
     return {**found, **environment}

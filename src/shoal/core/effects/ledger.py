@@ -57,7 +57,8 @@ def as_deployed(ledger: ValueLedger, written: Release, origins: ValueOrigins, au
             values[key.text] = known
         elif known or key.text in origins.by_key or key.kind not in (VARIABLE, FILES):
             others = (each for each in known if each.digest != digest)
-            is_local = origins.by_key.get(key.text) == Evidence.FROM_LOCAL_FILE
+            # a rollback must treat a stored variable like one of `.env`
+            is_local = origins.by_key.get(key.text) in (Evidence.FROM_LOCAL_FILE, Evidence.FROM_STORED_VARIABLE)
             sender = origins.sender or UNKNOWN_SENDER
             newest = KnownValue(digest=digest, sender=sender, author=author, is_from_local_file=is_local)
             values[key.text] = (*others, newest)

@@ -47,7 +47,8 @@ def lacking_variables(live: LiveRelease, here: LocalVariables, *, reads_committe
     return {name: evidence for name, evidence in found.items() if name not in committed | as_before}
 
 
-def variable_losses(live: LiveRelease, lacking: dict[str, str]) -> Iterator[Effect]:
+def variable_losses(live: LiveRelease, lacking: dict[str, str], *, are_stored: bool = False) -> Iterator[Effect]:
+    remedy = "set it with `shoal env set`" if are_stored else "set it in .env; in CI, check that the secret exists"
     deployer = deployer_of(live)
     if files := [name for name in lacking if "/" in name]:
         what = f"the variables of {listed_names(files)}, which {deployer} has deployed, and this checkout lacks"
@@ -56,4 +57,4 @@ def variable_losses(live: LiveRelease, lacking: dict[str, str]) -> Iterator[Effe
     for evidence in sorted(set(variables.values())):
         names = [name for name in variables if variables[name] == evidence]
         what = f"the value of {listed_names(names)}, which has none here"
-        yield loss_of(what, "set it in .env; in CI, check that the secret exists", evidence)
+        yield loss_of(what, remedy, evidence)

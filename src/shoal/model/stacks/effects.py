@@ -38,6 +38,7 @@ class Evidence(StrEnum):
     # no commit explains the new value, which comes from there
     FROM_LOCAL_FILE = "from-local-file"
     FROM_ENVIRONMENT = "from-environment"
+    FROM_STORED_VARIABLE = "from-stored-variable"
     FROM_UNSET_VARIABLE = "from-unset-variable"
     # where the live value or file came from
     SET_HERE = "set-here"

@@ -33,6 +33,7 @@ from shoal.cli.stacks.losses.local_files import (
 )
 from shoal.cli.stacks.losses.local_variables import (
     committed_variables,
+    meant_without_value,
     payload_sources,
     read_variables,
     variables_by_file,
@@ -105,7 +106,7 @@ class ReleaseComparison:
             stack,
             current,
             builds,
-            lambda names: unused_variables(selection, stack.name, names & set(live.inputs)),
+            lambda names: unused_variables(selection, project.stored, stack.name, names & set(live.inputs)),
         )
         self._sender = sender_id(project)
         self._is_same_sender = self._sender == (self._deployed.sender or self._deployed.checkout_id)
@@ -117,13 +118,20 @@ class ReleaseComparison:
         self._read_files = [self._name_of(path) for path in project.files if path != "-"]
         has_env_file = bool(self._env_files) or ".env" in self._read_files
         is_own = self._is_same_checkout and has_env_file and self._sender == self._checkout_id
-        self._variables = variables._replace(own=self._deployed.variables_from_files if is_own else ())
+        own = {*(self._deployed.variables_from_files if is_own else ()), *meant_without_value(project)}
+        self._variables = variables._replace(own=own)
+        self._replaced_files = set(map(self._name_of, project.replaced_files))
         # from here on, the live release's files have the names that they have in this checkout
         self.live = inputs.with_renamed_files(live, self._new_names())
         self._deployed = self.live.sources or ReleaseSources()
         self._payload_files = set(map(self._name_of, payload_sources(project, "file")))
         self._settings = files_of_settings(project, {*self._read_files, *self._payload_files})
-        self._contexts = files_of_contexts(project, builds, self._deployed.contexts, self._settings.files.digests)
+        if project.stored is not None:
+            # `_left_out_env_files` judges the named ones
+            env_files = self._replaced_files.union(self._deployed.env_files)
+            self._settings = self._settings._replace(given_up=env_files - self._settings.files.digests.keys())
+        settings = {*self._settings.files.digests, *self._settings.given_up}
+        self._contexts = files_of_contexts(project, builds, self._deployed.contexts, settings)
         # a service that is neither in the files nor pruned keeps what it mounts
         left_services = current.by_kind["service"].keys() - stack.services.keys() - set(pruned)
         self._kept_mounts = deployed_mount_names(current, left_services)
@@ -195,7 +203,7 @@ class ReleaseComparison:
             if name in self._current.by_kind["service"]:
                 inactive_but_deployed[name] = profiles
         found += inputs.profile_losses(live, inactive_but_deployed)
-        found += variable_losses(live, self._lacking_variables())
+        found += variable_losses(live, self._lacking_variables(), are_stored=self._project.stored is not None)
         found += self._file_losses()
         found += commit_losses(live, self._history)
         return found
@@ -237,7 +245,8 @@ class ReleaseComparison:
     def _lacks_committed_settings(self) -> bool:
         """A copy by `cp *` has no `.env`, although no commit has removed it."""
         committed = set(self._deployed.committed_files)
-        return self._is_same_commit() and self._on_disk(committed) != committed
+        is_replaced = not committed.isdisjoint(self._replaced_files)
+        return is_replaced or (self._is_same_commit() and self._on_disk(committed) != committed)
 
     def _left_out_env_files(self) -> list[str]:
         # `--env-file .env` only names the default
@@ -245,10 +254,10 @@ class ReleaseComparison:
         return inputs.left_out_env_files(self.live, read, self._on_disk(self._deployed.env_files))
 
     def _takes_all_from_environment(self) -> bool:
-        """CI has its secrets in the environment, and so needs none of the files in which a person has them."""
+        """With its values in the environment or the swarm, CI needs none of the files in which a person has them."""
         variables = {name for name in self._project.inputs.given if "/" not in name} - {"COMPOSE_PROJECT_NAME"}
         lacks_none = not lacking_variables(self.live, self._variables, reads_committed_files=False)
-        return lacks_none and all(name in os.environ for name in variables)
+        return lacks_none and variables <= {*os.environ, *self._project.names_from_stored}
 
     def _file_losses(self) -> Iterator[Effect]:
         """Compare each mount, each build context and the settings: `before` is what is live, `here` this checkout."""

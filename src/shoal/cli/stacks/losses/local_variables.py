@@ -82,6 +82,18 @@ def _live_values(name: str, environments: Iterable[tuple[Mapping[str, str], Mapp
     return {present[name] for present, _ in environments if name in present}
 
 
+def decided_in_swarm(project: Project) -> set[str]:
+    """Return the variables that are stored for the stack, or that somebody has removed there."""
+    stored = project.stored
+    return set() if stored is None else {each.name for each in (*stored.variables, *stored.removed)}
+
+
+def meant_without_value(project: Project) -> set[str]:
+    """Return those that are stored empty, or removed in favour of a default. One that leaves a gap is still a loss."""
+    overridden = (project.variables.keys() & decided_in_swarm(project)) - project.names_from_stored
+    return decided_in_swarm(project) - overridden - set(project.inputs.missing)
+
+
 def names_in_env_file(text: str) -> set[str]:
     return set(_NAME.findall(text))
 
@@ -106,7 +118,7 @@ def variables_without_value(project: Project, stack: Stack) -> tuple[str, ...]:
 
 def committed_variables(project: Project, files: Collection[str], committed: Collection[str]) -> tuple[str, ...]:
     """Return the variables whose values the commit has. `files`: all that the project has read."""
-    in_git, elsewhere = set[str](), set(os.environ)
+    in_git, elsewhere = set[str](), {*os.environ, *project.names_from_stored}
     for name in files:
         if posixpath.splitext(name)[1] in (".yaml", ".yml") or name in project.chosen_files:
             continue

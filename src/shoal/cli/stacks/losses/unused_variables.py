@@ -12,13 +12,16 @@ from shoal.cli.stacks.files import load_project
 from shoal.cli.stacks.options import ProjectSelection
 from shoal.compose.problems import Problems
 from shoal.errors import ShoalError
+from shoal.model.variables import StoredVariables
 
 
-def unused_variables(selection: ProjectSelection, stack: str, names: Collection[str]) -> set[str]:
+def unused_variables(
+    selection: ProjectSelection, stored: StoredVariables | None, stack: str, names: Collection[str]
+) -> set[str]:
     def loaded(variables: Mapping[str, str]) -> str | None:
         problems = Problems()
         try:
-            project = load_project(*selection, name=stack, problems=problems, variables=variables)
+            project = load_project(*selection, name=stack, problems=problems, variables=variables, stored=stored)
         except ShoalError:
             return None
         return repr((project.values, problems.messages))

@@ -6,7 +6,12 @@ import os
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
-from shoal.cli.stacks.losses.local_variables import names_in_env_file, variable_lines
+from shoal.cli.stacks.losses.local_variables import (
+    decided_in_swarm,
+    meant_without_value,
+    names_in_env_file,
+    variable_lines,
+)
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.effects.release import CONFIG, PROGRAM, SECRET, VARIABLE, ValueKey
@@ -43,11 +48,14 @@ def origins_by_key(project: Project, stack: Stack, facts: CheckoutFacts) -> dict
 
 
 def _origins_of_variables(project: Project, stack: Stack, facts: CheckoutFacts) -> Iterator[tuple[ValueKey, str]]:
-    in_env_files = {name for text in facts.local_env_files.values() for name in names_in_env_file(text)}
+    on_disk = (text for path, text in facts.local_env_files.items() if path not in project.inputs.stored_files)
+    in_env_files = {name for text in on_disk for name in names_in_env_file(text)}
+    in_swarm = decided_in_swarm(project) if project.inputs.stored_files else set()
     # a variable that such a file no longer has
     left_out = {name for path in facts.local_env_files for name in facts.deployed_from_files.get(path, ())}
     for service, spec in stack.services.items():
         origins = dict.fromkeys(left_out - in_env_files, str(Evidence.FROM_LOCAL_FILE))
+        origins |= dict.fromkeys(origins.keys() & in_swarm, Evidence.FROM_STORED_VARIABLE)
         for line in variable_lines(spec):
             name, _, value = line.partition("=")
             used = project.inputs.used_by_line.get(line)
@@ -58,17 +66,23 @@ def _origins_of_variables(project: Project, stack: Stack, facts: CheckoutFacts) 
                 origins[name] = _origin_of_value(project, used, facts)
             elif is_in_override or name in in_env_files:
                 origins[name] = Evidence.FROM_LOCAL_FILE
+            elif name in in_swarm:
+                origins[name] = Evidence.FROM_STORED_VARIABLE
         yield from ((ValueKey(VARIABLE, service, name), origin) for name, origin in origins.items())
 
 
 def _origin_of_value(project: Project, used: Collection[str], facts: CheckoutFacts) -> str:
     """`used`: the project's variables of which a value is made."""
     open_names = set(used).difference(facts.committed_variables, facts.judged_variables)
+    from_stored = open_names & (project.names_from_stored | meant_without_value(project))
+    open_names -= from_stored
     if any(name not in project.variables for name in open_names):
         return Evidence.FROM_UNSET_VARIABLE
     if not open_names <= os.environ.keys():
         return Evidence.FROM_LOCAL_FILE
-    return Evidence.FROM_ENVIRONMENT if open_names else ""
+    if open_names:
+        return Evidence.FROM_ENVIRONMENT
+    return Evidence.FROM_STORED_VARIABLE if from_stored else ""
 
 
 def _origins_of_payloads(project: Project, stack: Stack, facts: CheckoutFacts) -> Iterator[tuple[ValueKey, str]]:

@@ -1,0 +1,1 @@
+"""Decides about the variables that the swarm keeps for a stack (docs/adr/0025)."""
