@@ -11,6 +11,7 @@ from shoal.client.connection import Client
 from tests.sim.cluster.engine import slot_of
 
 DATA = {"volumes": ["data:/data"]}
+DATABASE = DATA | {"image": "postgres"}
 
 
 def service(release, flaw="", variables=(), **settings):

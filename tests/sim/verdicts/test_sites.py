@@ -3,7 +3,7 @@
 import pytest
 
 from shoal.client.connection import Client
-from tests.sim.decisions.project import DATA, deploy, outcomes, releases_of, service, site, write
+from tests.sim.decisions.project import DATA, DATABASE, deploy, outcomes, releases_of, service, site, write
 from tests.sim.swarm.visitor import answer_of
 
 URL = "https://shop.localhost"
@@ -156,11 +156,11 @@ def test_a_rollback_to_errors_is_not_live(swarm):
 
 
 def test_the_verdict_says_that_a_site_which_keeps_its_release_still_fails(swarm):
-    deploy(swarm, web=site(1, **DATA))
-    printed = deploy(swarm, web=site(2, "status:500", **DATA), fails=True)
+    deploy(swarm, web=site(1, **DATABASE))
+    printed = deploy(swarm, web=site(2, "status:500", **DATABASE), fails=True)
     assert f"{URL} still answers 500; `shoal rollback --to 1 shop`" in printed
     for release in (2, 2, 3):
-        printed = deploy(swarm, web=site(2, "status:500", **DATA), worker=service(release), fails=True)
+        printed = deploy(swarm, web=site(2, "status:500", **DATABASE), worker=service(release), fails=True)
         assert ("so nothing was undone" in printed, releases_of(swarm, "worker")) == (True, [release])
     swarm.shoal("rollback --to 1 shop")
     assert status(swarm) == 200

@@ -8,7 +8,7 @@ from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.deployments import DEPLOYMENTS
 from tests.sim.cluster.engine import slot_of
-from tests.sim.decisions.project import DATA, answers, deploy, outcomes, releases_of, service, site, write
+from tests.sim.decisions.project import DATABASE, answers, deploy, outcomes, releases_of, service, site, write
 from tests.sim.decisions.test_deployments import MIGRATED, alarms, migration, verdict
 
 SLOW = {"update_config": {"monitor": "40s"}}
@@ -174,9 +174,9 @@ def test_a_rollback_does_not_leave_a_hotfix_in_silence(swarm, how):
 
 
 def test_a_database_whose_update_has_succeeded_is_not_downgraded(swarm):
-    deploy(swarm, web=site(1), db=service(1, **DATA))
+    deploy(swarm, web=site(1), db=service(1, **DATABASE))
     later(swarm, 25, lambda: end_task(swarm, "db", 137))
-    deploy(swarm, web=site(2, deploy=SLOW), db=service(2, **DATA), fails=None)
+    deploy(swarm, web=site(2, deploy=SLOW), db=service(2, **DATABASE), fails=None)
     swarm.pass_seconds(15)
     assert releases_of(swarm, "db") == [2]
 

@@ -8,7 +8,18 @@ import pytest
 from shoal.client.connection import Client
 from shoal.model.actions import Replace
 from shoal.model.base import replace
-from tests.sim.decisions.project import DATA, answers, deploy, outcomes, releases_of, service, site, watching, write
+from tests.sim.decisions.project import (
+    DATA,
+    DATABASE,
+    answers,
+    deploy,
+    outcomes,
+    releases_of,
+    service,
+    site,
+    watching,
+    write,
+)
 from tests.sim.decisions.test_deployments import MIGRATED, alarms, migration, verdict
 
 SLOW = {"update_config": {"monitor": "40s"}}
@@ -167,9 +178,9 @@ def test_a_release_that_waits_for_a_dead_database_is_neither_live_nor_undone(swa
 
 
 def test_the_verdict_names_the_release_that_a_site_has_kept(swarm):
-    deploy(swarm, web=site(1, **DATA), worker=service(1))
+    deploy(swarm, web=site(1, **DATABASE), worker=service(1))
     for number in (2, 3):
-        printed = deploy(swarm, web=site(2, **DATA), worker=service(number, "crash:4.9"), fails=True)
+        printed = deploy(swarm, web=site(2, **DATABASE), worker=service(number, "crash:4.9"), fails=True)
         assert verdict(printed).endswith(f"Deployment 2 {'still ' * (number == 3)}serves https://shop.localhost")
     assert "shoal rollback --to 1 shop" in verdict(swarm.shoal("rollback", fails=True))
     swarm.shoal("rollback --to 1 shop")
@@ -327,9 +338,9 @@ def test_the_board_says_why_a_task_with_data_does_not_start(swarm):
 
 
 def test_a_rollback_says_which_release_a_kept_service_gets(swarm):
-    deploy(swarm, web=site(1, **DATA), worker=service(1))
-    deploy(swarm, web=site(2, **DATA), worker=service(2, "crash:4.9"), fails=True)
-    deploy(swarm, web=site(3, **DATA), worker=service(3))
+    deploy(swarm, web=site(1, **DATABASE), worker=service(1))
+    deploy(swarm, web=site(2, **DATABASE), worker=service(2, "crash:4.9"), fails=True)
+    deploy(swarm, web=site(3, **DATABASE), worker=service(3))
     printed = swarm.shoal("rollback", fails=None)
     assert answers(swarm) == [2]
     assert "returns only to the release of a failed deployment" in printed
@@ -340,8 +351,8 @@ def test_a_service_that_went_back_by_hand_stays_no_risk(swarm):
     def is_risk():
         return any(finding.cause == "kept-release" for finding in swarm.findings())
 
-    deploy(swarm, web=site(1, **DATA), worker=service(1))
-    deploy(swarm, web=site(2, **DATA), worker=service(2, "crash:4.9"), fails=True)
+    deploy(swarm, web=site(1, **DATABASE), worker=service(1))
+    deploy(swarm, web=site(2, **DATABASE), worker=service(2, "crash:4.9"), fails=True)
     assert is_risk()
     swarm.shoal("service rollback shop_web")
     swarm.shoal("service update --env-add OTHER=1 shop_web")

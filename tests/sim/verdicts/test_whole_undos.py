@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.decisions.project import DATA, answers, deploy, outcomes, releases_of, service, site
+from tests.sim.decisions.project import DATA, DATABASE, answers, deploy, outcomes, releases_of, service, site
 from tests.sim.decisions.test_deployments import alarms, verdict
 from tests.sim.verdicts.test_together import SOON, on, published
 
@@ -44,8 +44,8 @@ def test_a_rollback_whose_site_crashes_before_the_verdict_is_not_live(swarm):
 @pytest.mark.parametrize("entrance", ["route", "port"])
 def test_a_site_whose_entrance_has_gone_with_a_failed_proxy_is_reported(swarm, entrance):
     front = site if entrance == "route" else published
-    deploy(swarm, app=front(1, **DATA))
-    app = service(2, variables=["PORT=80", "LISTENS_IN=0.1"], **DATA)
+    deploy(swarm, app=front(1, **DATABASE))
+    app = service(2, variables=["PORT=80", "LISTENS_IN=0.1"], **DATABASE)
     printed = deploy(swarm, app=app, proxy=front(2, "crash:1"), fails=True)
     assert "rollback --to 1" in verdict(printed)
     assert "half changed" in str(alarms(swarm))

@@ -199,12 +199,13 @@ class Writers:
         spec = mounted_spec(self._view, self._view.revision_of(task).spec)
         for source, mount in _with_exports(spec, written_mounts(spec, task.service_id, task.slot)).items():
             for other in self._former_writers.get(source, ()):
-                if self._blocks(other, task, is_of_node(mount)) and not self._writes_already(task, source):
+                if self._blocks(other, task, is_of_node(mount)) and not self._writes_beside(task, other, source):
                     yield _name_of(source, mount), is_of_node(mount), other
 
-    def _writes_already(self, task: Task, source: str) -> bool:
-        """Whether an earlier task of its service writes beside the others, so that waiting protects nothing."""
-        running = (own for own in self._view.tasks_of_service(task.service_id) if own.is_wanted and own.is_ready)
+    def _writes_beside(self, task: Task, other: Task, source: str) -> bool:
+        """Whether an earlier task of its service writes beside the other one, so that waiting protects nothing."""
+        of_service = self._view.tasks_of_service(task.service_id)
+        running = (own for own in of_service if own.is_wanted and own.is_ready and own.node_id == other.node_id)
         return any(
             source in written_mounts(self._view.revision_of(own).spec, own.service_id, own.slot) for own in running
         )
