@@ -94,6 +94,31 @@ def test_a_volume_has_the_files_of_the_release_that_serves(node, deploy, order):
     await_files("1")
 
 
+def test_a_snapshot_is_found_under_a_new_name_and_follows_a_later_image(node, deploy, tmp_path):
+    (tmp_path / "repository").mkdir()
+    (secret := tmp_path / "backups.env").write_text(f"RESTIC_REPOSITORY={tmp_path}/repository\nRESTIC_PASSWORD=x\n")
+    node.docker("secret", "create", "backups", str(secret))
+    for release in "12":
+        build(node, f"blog:{release}", f"mkdir -p /w/css /w/up; echo {release} >/w/css/page", "VOLUME /w")
+    settings = QUICKLY | {"labels": {"shoal.backup.repository": "backups"}}
+    web = {"image": "blog:1", "command": "sleep 1d", "init": True, "deploy": settings}
+    deploy("blog", web=web)
+    node.shoal("exec", "blog_web", "sh", "-c", "echo photo >/w/up/one")
+
+    def kept():
+        listed = node.request("GET", "/shoal/volumes")[1]
+        return next((each["Name"] for each in listed if "blog_web" in each["Services"]), None)
+
+    node.shoal("volume", "backup", wait_for(kept, "the volume is data"), timeout=300)
+    deploy("blog", web=web | {"volumes": ["data:/w"]})
+    node.shoal("exec", "blog_web", "rm", "/w/up/one")
+    node.shoal("volume", "restore", "blog_data", timeout=300)
+    node.shoal("volume", "backup", "blog_data", timeout=300)
+    deploy("blog", web=web | {"image": "blog:2", "volumes": ["data:/w"]})
+    node.shoal("volume", "restore", "blog_data", timeout=300)
+    assert read(node, "blog_web", "/w/css/page", "/w/up/one") == ["2", "photo"]
+
+
 def test_an_upgrade_restarts_no_task_and_keeps_what_the_predecessor_has_started(tmp_path):
     with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
         m1, w1 = lab.node("m1"), lab.node("w1")

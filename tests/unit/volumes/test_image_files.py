@@ -67,19 +67,18 @@ def test_a_task_s_own_directory_stays_inside_a_dropped_one(tmp_path):
 
 @pytest.mark.parametrize("is_on_another_node", [False, True])
 def test_a_restored_volume_follows_the_present_image(tmp_path, is_on_another_node):
-    one, two = ONE | {"logo": "same"}, TWO | {"logo": "same"}
-    site = Site(tmp_path, one)
-    site.follow(one)
+    site = Site(tmp_path, ONE)
+    site.follow(ONE)
     put(site.data, {"db/app.db": "commit"})
     shutil.copytree(site.data, tmp_path / "snapshot")
-    site.follow(two)
+    site.follow(TWO)
     site.data.rename(tmp_path / "replaced")
     (tmp_path / "snapshot").rename(site.data)
     if is_on_another_node:
         (site.data.parent / "image-files.json").unlink()
-        FilledVolume(site.data).claim("app", site.image(two))
-    site.follow(two)
-    assert files_in(site.data) == two | {"db/app.db": "commit"}
+        FilledVolume(site.data).claim("app", site.image(TWO))
+    site.follow(TWO)
+    assert files_in(site.data) == TWO | {"db/app.db": "commit"}
 
 
 @pytest.mark.parametrize("later", [{}, {".gitkeep": ""}, {"logo": "1"}])

@@ -32,8 +32,8 @@ DROPPED_KEPT_NS = 30 * 24 * 3600 * SECOND_NS
 ROOT = "."
 # On each directory, for what an image has put there. Unlike the ledger, it is a part of snapshots and copies.
 MARK_ATTRIBUTE = "user.shoal.image-files"
-# on the top directory: the last image that it has followed
-IMAGE_ATTRIBUTE = "user.shoal.image"
+# on the top directory: the last image that it has followed, and the mounts whose images it follows
+IMAGE_ATTRIBUTE, OWNERS_ATTRIBUTE = "user.shoal.image", "user.shoal.image-owners"
 
 
 class ImageTree:
@@ -82,8 +82,16 @@ class FilledVolume:
                 files.items() <= self.ledger.directories.get(path, {}).items() for path, files in directories.items()
             ):
                 self._save(owners=(*self.ledger.owners, owner))
-        elif any(files and self._has_any(path, files) for path, files in directories.items()):
+        elif owner in self._marked_owners() or any(
+            files and self._has_any(path, files) for path, files in directories.items()
+        ):
             self._save(owners=(owner,), directories=directories)
+
+    def _marked_owners(self) -> list[str]:
+        try:
+            return os.fsdecode(os.getxattr(self._data, OWNERS_ATTRIBUTE)).split("\0")
+        except OSError:
+            return []
 
     def is_up_to_date(self, image_id: str) -> bool:
         return self.ledger.image_id == image_id and self.ledger.inode == self._data.stat().st_ino
@@ -166,6 +174,7 @@ class FilledVolume:
         directories = {path: files for path, files in (ledger.directories | changes).items() if path not in dropped}
         with contextlib.suppress(OSError):
             os.setxattr(self._data, IMAGE_ATTRIBUTE, tree.image_id.encode())
+            os.setxattr(self._data, OWNERS_ATTRIBUTE, os.fsencode("\0".join(ledger.owners)))
         is_done = not is_overlapping and not (hidden and is_in_use)
         self._save(image_id=tree.image_id if is_done else "", directories=directories, pending={})
         return hidden
