@@ -53,6 +53,7 @@ def deploy(swarm: DataSwarm, *specs: ServiceSpec) -> None:
         (member("shop_db", "d{{.Task.Slot}}", replicas=2), member("shop_pg", "d{{.Task.Slot}}", replicas=2)),
         (member("db"), member("shop_db")),
         (member("db", image="postgres:16"), member("pg", image="postgres:17")),
+        (member("db", image="our-postgres:16"), member("pg", image="our-postgres:17")),
     ],
 )
 def test_a_renamed_service_waits_until_the_old_one_has_ended(old, new) -> None:

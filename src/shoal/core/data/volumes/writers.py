@@ -11,6 +11,7 @@ one stack file, and share their data on purpose.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 
@@ -32,7 +33,7 @@ from shoal.core.services.data_sources import (
     runs_once,
     written_mounts,
 )
-from shoal.core.services.database_images import image_name_of, is_database_server
+from shoal.core.services.database_images import image_name_of
 from shoal.core.services.dependency_graph import awaits_completion
 from shoal.core.services.shared_storage import export_of, storage_of
 from shoal.core.settings.service import SHARED_DATA
@@ -50,6 +51,9 @@ from shoal.model.deployments import Remark
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.status.waits import Wait, WaitKind
+
+# wider than `is_database_server`, since a wrong guess here only makes a service wait
+_DATABASE = re.compile(r"postgres|postgis|pgvector|timescale|mysql|mariadb|percona|mongo|redis|valkey")
 
 
 class Rival(Struct):
@@ -272,7 +276,7 @@ def _is_similar(new: ServiceSpec, old: ServiceSpec, has_same_target: bool) -> bo
     is_same_program = (image, command) == (old_image, old_command)
     if not stack_label(new) and not stack_label(old):
         # whoever creates a service by hand names its volume on purpose, but no database server can share one
-        return is_same_program and is_database_server(new)
+        return is_same_program and bool(_DATABASE.search(image))
     if runs_once(new) or runs_once(old):
         return is_same_program
     if stack_label(new) == stack_label(old):
