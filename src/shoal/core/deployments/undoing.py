@@ -207,9 +207,8 @@ def _has_data_beside_folders(view: SwarmView, service: Service) -> bool:
     spec = service.spec
     other_sources = written_mounts(spec, service.id, 1).keys() - filled_sources(spec).keys()
     kinds = VolumeKinds(view)
-    return any(kinds.of(each).kind != VolumeKind.FILES for each in other_sources) or has_unnamed_state(
-        view, service, spec
-    )
+    has_more_than_files = any(kinds.of(each).kind != VolumeKind.FILES for each in other_sources)
+    return has_more_than_files or has_unnamed_state(view, service, spec)
 
 
 def would_run_again(view: SwarmView, service: Service | None, change: ServiceChange, now_ns: int) -> bool:

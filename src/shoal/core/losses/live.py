@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from shoal.core.deployments import history
-from shoal.core.deployments.undoing import RUNS_ONCE_REASONS
+from shoal.core.deployments.outcome import kept_servers
 from shoal.core.effects.by_hand import changes_by_hand
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
@@ -42,7 +42,7 @@ def with_known_repository(view: SwarmView, stack: str, origin: ProjectOrigin) ->
 
 
 def _has_kept_a_release(undone: DeploymentHead) -> bool:
-    return any(reason not in RUNS_ONCE_REASONS for reason in undone.state.kept.values())
+    return bool(kept_servers(undone.state))
 
 
 def _has_gone_back(view: SwarmView, failed: StackDeployment) -> bool:

@@ -16,7 +16,7 @@ from shoal.engine.runtime.rootless import pids_beside
 from shoal.lib.disk import syscalls
 from shoal.model.volumes.kinds import Sighting
 
-# A routine look takes a few milliseconds, however many uploads there are.
+# These limit the walk of a routine look, however many uploads there are.
 MAX_DIRECTORIES = 100
 MAX_ENTRIES_PER_DIRECTORY = 500
 _MOUNT_ID = re.compile(r"^mnt_id:.*", re.MULTILINE)

@@ -71,7 +71,7 @@ def _consistency_of_volume(view: SwarmView, catalog: Catalog, subject: Subject, 
 
 
 def _services_mounting(view: SwarmView, catalog: Catalog, name: str, node_id: str) -> Iterator[Service]:
-    for service in view.services():
+    for service in view.services_mounting(name):
         spec = service.spec
         if ONE_OFF.is_set(spec.labels) or BACKUP_COMMAND.is_set(spec.labels):
             continue

@@ -197,7 +197,7 @@ def _is_new(view: SwarmView, name: str, deployment_id: str) -> bool:
     """Whether a volume has no data of its own. Another service of the same deployment may have just created it."""
     if not holders_of(view, name):
         return True
-    users = [service for service in view.services() if _mounts_volume(service.spec, name)]
+    users = [service for service in view.services_mounting(name) if _mounts_volume(service.spec, name)]
     for user in users:
         earlier = (each for each in view.revisions_of(user.id) if each.spec_version != user.spec_version)
         if user.deployment_id != deployment_id or any(_mounts_volume(each.spec, name) for each in earlier):

@@ -30,9 +30,8 @@ def is_single_server(service: Service) -> bool:
 
 def is_replaceable(spec: ServiceSpec, target: str) -> bool:
     """Whether an anonymous volume at this path has nothing worth keeping."""
-    return _SCRATCH_PATH.fullmatch(mount_point(target)) is not None or is_listed_in(
-        REPLACEABLE, spec, Mount(target=target)
-    )
+    is_scratch = _SCRATCH_PATH.fullmatch(mount_point(target)) is not None
+    return is_scratch or is_listed_in(REPLACEABLE, spec, Mount(target=target))
 
 
 def later_tasks(view: SwarmView, task: Task) -> list[Task]:

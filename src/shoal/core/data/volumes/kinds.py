@@ -137,8 +137,7 @@ class VolumeKinds:
 
     def is_shared_by_replicas(self, spec: ServiceSpec, mount: Mount, *, is_deployed: bool = False) -> bool:
         """Whether several tasks of a service can write to one copy. `is_deployed`: Shoal's command has sent it."""
-        has_several = not has_one_slot(spec) or AUTOSCALE.is_set(spec.labels)
-        if not has_several or not may_hold_data(mount) or "{{" in mount.source or is_unnamed(mount):
+        if not may_have_several_tasks(spec) or not may_hold_data(mount) or "{{" in mount.source or is_unnamed(mount):
             return False
         if not is_of_node(mount):
             return True
@@ -204,6 +203,10 @@ def _database_server(users: list[_User]) -> ServiceSpec | None:
         if is_server and may_hold_data(mount) and not is_for_sockets:
             return service.spec
     return None
+
+
+def may_have_several_tasks(spec: ServiceSpec) -> bool:
+    return not has_one_slot(spec) or AUTOSCALE.is_set(spec.labels)
 
 
 def named_mounts(service: Service) -> Iterator[tuple[str, Mount]]:

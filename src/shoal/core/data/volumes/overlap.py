@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from shoal.core.data.volumes.kinds import KindDecision, VolumeKinds, named_mounts
+from shoal.core.data.volumes.kinds import KindDecision, VolumeKinds, may_have_several_tasks, named_mounts
 from shoal.core.orchestrate.comparison import replaces_all_tasks
-from shoal.core.services.data_sources import all_mounts, has_one_slot, may_hold_data
+from shoal.core.services.data_sources import all_mounts, may_hold_data
 from shoal.core.services.defaults import replicas_of
 from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.mount_names import names_of_mount, short_name_of
@@ -47,8 +47,7 @@ def overlap_obstacles(view: SwarmView, specs: Sequence[ServiceSpec], *, is_deplo
         stored = view.service_named(spec.name)
         is_released = stored is None or not may_overlap(stored.spec) or replaces_all_tasks(stored.spec, spec)
         starts_first = may_overlap(spec) and is_released
-        has_several = not has_one_slot(spec) or AUTOSCALE.is_set(spec.labels)
-        if not starts_first and not has_several:
+        if not starts_first and not may_have_several_tasks(spec):
             continue
         for source, mount, decision in _databases(kinds, spec):
             holds = f"{source_text(source)} holds a database, because {decision.reason}"
@@ -58,13 +57,13 @@ def overlap_obstacles(view: SwarmView, specs: Sequence[ServiceSpec], *, is_deplo
                     f"{holds}, and with {_overlap_setting(spec)} two tasks would write to it: use the order stop-first"
                 )
                 yield Remark(name=spec.name, text=f"{text} in updates and rollbacks{otherwise}")
-            elif is_unnamed(mount) and _gains_writers(stored, spec, source):
+            elif not _gains_writers(stored, spec, source):
+                continue
+            elif is_unnamed(mount):
                 text = f"{mount.target} holds a database, and further replicas would answer with empty ones"
                 remedy = f"keep one replica, or list that path in the label {REPLACEABLE} if it is a cache"
                 yield Remark(name=spec.name, text=f"{text}: {remedy}")
-            elif kinds.is_shared_by_replicas(spec, mount, is_deployed=is_deployed) and _gains_writers(
-                stored, spec, source
-            ):
+            elif kinds.is_shared_by_replicas(spec, mount, is_deployed=is_deployed):
                 text = f"{holds}, and several replicas would write to it: keep one replica, or give each its own volume"
                 yield Remark(
                     name=spec.name,
