@@ -65,11 +65,9 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
     options = stack_options({**given, "profile": profiles, "prune": False}, STACK_DEPLOY.building, LoginSending.NEEDED)
     # standard output is the command's, which may be a dump
     with redirect_stdout(sys.stderr):
-        # it changes no service, so it needs nobody's consent
-        consent = Consent(is_given=False, refuses=False, is_dry_run=True)
-        plan = prepare_deployment(
-            Request(options, stack, consent, is_stack_named=True, stored=stored), will_deploy=True
-        )
+        consent = Consent(is_given=False, is_dry_run=True)
+        request = Request(options, stack, consent, is_stack_named=True, stored=stored, changes_services=False)
+        plan = prepare_deployment(request, will_deploy=True)
         if name not in plan.specs:
             raise InvalidArgument(f"the files have no service {service}: check its name")
         if obstacles := plan.refusals():

@@ -9,16 +9,13 @@ from shoal.compose.pull_policies import Building
 
 
 class DeploymentPolicy(NamedTuple):
-    """`building`: without --build. `refuses_losses`: the certain ones of a script; otherwise they get a warning."""
+    """`building`: without --build."""
 
     building: Building
     login_sending: LoginSending
     waits: bool
     undoes_failure: bool
-    refuses_losses: bool
 
 
-DEPLOY = DeploymentPolicy(Building.USUAL, LoginSending.NEEDED, waits=True, undoes_failure=True, refuses_losses=True)
-STACK_DEPLOY = DeploymentPolicy(
-    Building.UNNAMED, LoginSending.NONE, waits=False, undoes_failure=False, refuses_losses=False
-)
+DEPLOY = DeploymentPolicy(Building.USUAL, LoginSending.NEEDED, waits=True, undoes_failure=True)
+STACK_DEPLOY = DeploymentPolicy(Building.UNNAMED, LoginSending.NONE, waits=False, undoes_failure=False)

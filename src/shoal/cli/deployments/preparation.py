@@ -61,13 +61,18 @@ QUESTION, NOT_DEPLOYED = "Deploy anyway?", "nothing was deployed"
 
 
 class Request(NamedTuple):
-    """What a command asks for. `stored`: the stack's variables, if the swarm has any."""
+    """What a command asks for. `stored`: the stack's variables, if the swarm has any.
+
+    A command that doesn't change services needs consent only to overwrite a node's version of a file.
+    """
 
     options: StackOptions
     stack: str
     consent: Consent
     is_stack_named: bool = False
     stored: StoredVariables | None = None
+    needs_services: bool = False
+    changes_services: bool = True
 
 
 class PreparedDeployment(NamedTuple):
@@ -144,13 +149,12 @@ def prepare_deployment(
     _check_options(options)
     draft = _read_draft(request, will_deploy=will_deploy)
     desired, current, mount_obstacles = draft.desired, draft.current, draft.mount_obstacles
-    if consent.refuses:
+    if request.needs_services:
         _check_has_services(draft)
-    # only somebody's consent overwrites a node's version of a file, whatever the command
-    consent.refuses |= bool(draft.writable.conflicts)
 
     comparison = _compare_with_live_release(draft, request)
-    effects = [*dict.fromkeys(comparison.losses), *draft.writable.conflicts]
+    losses = comparison.losses if request.changes_services else ()
+    effects = [*dict.fromkeys(losses), *draft.writable.conflicts]
     is_stopped = bool(consent.refusals(effects))
     if is_stopped:
         _assume_new_images(draft)
@@ -167,7 +171,8 @@ def prepare_deployment(
     specs = draft.images.specs(current, desired, options.resolve_image, logins, quiet=not will_deploy)
     files = {} if will_deploy else comparison.file_changes
     plan = plan_deploy(current, desired, specs, logins, removed=draft.removed, files=files, origins=comparison.origins)
-    effects = [*plan.effects, *effects]
+    if request.changes_services:
+        effects = [*plan.effects, *effects]
 
     findings = _findings_about_changes(draft, plan.changes, mount_obstacles)
     # The manager's dry run would repeat these obstacles. A real deployment gets its errors from the writes.
@@ -214,7 +219,7 @@ def _check_has_services(draft: _Draft) -> None:
 
 def _read_draft(request: Request, *, will_deploy: bool) -> _Draft:
     """Read the files, and adapt them to the swarm. Raises InvalidArgument with all their errors."""
-    options, name, consent, problems = request.options, request.stack, request.consent, Problems()
+    options, name, problems = request.options, request.stack, Problems()
     builds_named_images = options.building in (Building.USUAL, Building.EVERYTHING)
     project, desired = load_stack(name, *options.selection, problems, builds=builds_named_images, stored=request.stored)
     announce_stored(project)
@@ -234,9 +239,7 @@ def _read_draft(request: Request, *, will_deploy: bool) -> _Draft:
         removed = _services_to_prune(project, desired, current, options.prunes)
         removed += dropped_steps(current.by_kind["service"], desired.services)
         # relative mounts become copies, or get the paths that the stack has on its nodes
-        deliveries = decide_deliveries(
-            project, desired, current, needs_consent=consent.refuses or consent.asks or consent.is_given
-        )
+        deliveries = decide_deliveries(project, desired, current, needs_consent=request.changes_services)
         desired, uploads, copies = with_project_files(project, desired, current, deliveries)
         desired = with_stack_folders(current.client, project, desired, deliveries)
         desired, findings = check_with_swarm(current.client, desired, removed)

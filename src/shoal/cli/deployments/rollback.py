@@ -45,7 +45,7 @@ def roll_back_stack(given: Json, stack: str) -> None:
         return dict(client.post(f"/shoal/stacks/{stack}/rollback", query=query))
 
     plan = request(dryRun=True)
-    consent = Consent(is_given=bool(given["accept_losses"]), refuses=True, is_dry_run=bool(given["dry_run"]))
+    consent = Consent(is_given=bool(given["accept_losses"]), is_dry_run=bool(given["dry_run"]))
     click.echo(_opening_line(stack, plan, is_dry_run=bool(given["dry_run"])))
     if consent.asks and (spared := _ask_what_to_leave_out(plan)):
         left_out += spared

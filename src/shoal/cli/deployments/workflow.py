@@ -64,12 +64,12 @@ def deploy(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
 
 def _request(given: Json, name: str | None, policy: DeploymentPolicy, *, is_dry_run: bool) -> Request:
     options, stack = stack_options(given, policy.building, policy.login_sending), stack_name(name, given)
-    consent = Consent(is_given=bool(given["accept_losses"]), refuses=policy.refuses_losses, is_dry_run=is_dry_run)
-    return Request(options, stack, consent, is_stack_named=name is not None)
+    consent = Consent(is_given=bool(given["accept_losses"]), is_dry_run=is_dry_run)
+    return Request(options, stack, consent, is_stack_named=name is not None, needs_services=policy.undoes_failure)
 
 
 def _check_name(request: Request, given: Json, policy: DeploymentPolicy) -> None:
-    if policy.refuses_losses and request.is_stack_named:
+    if policy.undoes_failure and request.is_stack_named:
         check_is_no_service(request.stack, read_project(given, request.stored))
 
 

@@ -5,7 +5,7 @@ import random
 import msgspec
 import pytest
 
-from shoal.core.effects.harm import Harm, harm_of
+from shoal.core.effects.harm import is_harmful
 from shoal.core.losses import files
 from shoal.core.losses.contexts import context_losses, copied_patterns, may_be_setting
 from shoal.core.losses.files import Comparison, LocalFiles
@@ -18,7 +18,7 @@ from shoal.model.deployments import LiveRelease, ProjectOrigin
 LIVE = LiveRelease(author="ann")
 OTHER, OWN = Comparison(LIVE), Comparison(LIVE, is_same_checkout=True)
 LATER = Comparison(LIVE, is_same_commit=False)
-MENTION, WARN, REFUSE = Harm
+MENTION, REFUSE = False, True
 
 
 def having(paths, **fields):
@@ -65,7 +65,7 @@ STALE = having("m/d/app-1f2e3d4c.js m/d/app-B_x9-kQa.js m/d/app.settings.js", ig
         (having("m/l/a.log", ignored=("m/l/",)), LocalFiles(having("")), OTHER, [(MENTION, "./m/l/")]),
         (having("m/l/a.log m/l/key", ignored=("m/l/",)), LocalFiles(having("")), OTHER, [(REFUSE, "./m/l/")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index")), LATER, [(REFUSE, "./m/d/page")]),
-        (DIST, LocalFiles(having("m/d/a.js m/d/index m/d/new")), LATER, [(WARN, "./m/d/page")]),
+        (DIST, LocalFiles(having("m/d/a.js m/d/index m/d/new")), LATER, [(REFUSE, "./m/d/page")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index m/d/new")), OTHER, [(REFUSE, "./m/d/page")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index")), OWN, [(MENTION, "./m/d/page")]),
         (
@@ -79,27 +79,27 @@ STALE = having("m/d/app-1f2e3d4c.js m/d/app-B_x9-kQa.js m/d/app.settings.js", ig
 )
 def test_files_of_a_mount(deployed, here, comparison, expected):
     losses = files.mount_losses("m", deployed, here, comparison)
-    assert [(harm_of(loss), loss.text.removeprefix("Removes ").partition(",")[0]) for loss in losses] == expected
+    assert [(is_harmful(loss), loss.text.removeprefix("Removes ").partition(",")[0]) for loss in losses] == expected
 
 
 @pytest.mark.parametrize(
     ("here", "comparison", "is_mount", "expected"),
     [
         (LocalFiles(having("a"), {"a": "old"}), OTHER, True, [REFUSE]),
-        (LocalFiles(having("a"), {"a": "old"}), OTHER, False, [WARN]),
+        (LocalFiles(having("a"), {"a": "old"}), OTHER, False, [REFUSE]),
         (LocalFiles(having("a"), {"a": "old"}), OWN, True, [MENTION]),
         (LocalFiles(having("a"), {"a": "key"}), OTHER, True, []),
-        (LocalFiles(having("a"), {"a": "later"}), OTHER, True, [WARN]),
+        (LocalFiles(having("a"), {"a": "later"}), OTHER, True, [REFUSE]),
         (LocalFiles(having("a"), {"a": "later"}), Comparison(LIVE, committed_since={"a": {"key"}}), True, []),
         (LocalFiles(having(""), {}), OTHER, True, []),
         (LocalFiles(having("a")), OTHER, True, []),
-        (LocalFiles(SourceFiles(digests={"a": "2"})), OTHER, True, [WARN]),
+        (LocalFiles(SourceFiles(digests={"a": "2"})), OTHER, True, [REFUSE]),
     ],
 )
 def test_an_uncommitted_change(here, comparison, is_mount, expected):
     deployed = having("a", edits={"a": Edit(committed="old", deployed="key")})
     undone = files.undone_edits(deployed, here, comparison, is_mount=is_mount)
-    assert [harm_of(loss) for loss in files.edit_losses(undone, LIVE)] == expected
+    assert [is_harmful(loss) for loss in files.edit_losses(undone, LIVE)] == expected
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_an_ignored_file_of_a_context_only_warns_if_it_is_copied():
     paths = ["app/local.py", "a.ini", "conf.d/key", "other/key", "app/node_modules/a", "etc"]
     assert [path for path in paths if may_be_setting(path, copied_patterns(dockerfile))] == paths[:3]
     assert may_be_setting("key", copied_patterns("COPY . ."))
-    assert [harm_of(loss) for loss in context_losses(KEY, LocalFiles(having("")), OTHER)] == [WARN]
+    assert [is_harmful(loss) for loss in context_losses(KEY, LocalFiles(having("")), OTHER)] == [REFUSE]
     assert not list(context_losses(DRAFT, LocalFiles(having("")), OWN))
 
 
@@ -187,7 +187,7 @@ def test_a_release_without_sources_is_recorded_anew_if_a_clone_would_lack_someth
 
 @pytest.mark.parametrize(
     ("count", "comparison", "expected"),
-    [(3000, OTHER, []), (2999, OTHER, [REFUSE]), (2999, LATER, [WARN]), (1, LATER, [REFUSE]), (1, OWN, [MENTION])],
+    [(3000, OTHER, []), (2999, OTHER, [REFUSE]), (2999, LATER, [REFUSE]), (1, LATER, [REFUSE]), (1, OWN, [MENTION])],
 )
 def test_a_folder_that_is_too_large_to_be_listed_is_counted(count, comparison, expected):
     paths = [f"m/media/a-picture-with-a-long-name-{number}.jpg" for number in range(3000)]
@@ -195,7 +195,7 @@ def test_a_folder_that_is_too_large_to_be_listed_is_counted(count, comparison, e
     deployed = within_limits(within_limits(sources)).mounts["m"]
     assert list(deployed.digests) == ["m/media/"]
     losses = files.mount_losses("m", deployed, LocalFiles(having(" ".join(paths[:count]))), comparison)
-    assert [harm_of(loss) for loss in losses] == expected
+    assert [is_harmful(loss) for loss in losses] == expected
 
 
 @pytest.mark.parametrize(

@@ -3,14 +3,14 @@
 import pytest
 
 from shoal.compose.loading.inputs import Inputs
-from shoal.core.effects.harm import Harm, harm_of
+from shoal.core.effects.harm import is_harmful
 from shoal.core.losses import inputs
 from shoal.core.losses.commits import History, ancestors_to_store, commit_losses
 from shoal.core.losses.variables import LocalVariables, lacking_variables, variable_losses
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease, ProjectOrigin
 
-MENTION, WARN, REFUSE = Harm
+MENTION, REFUSE = False, True
 OR_REMOVE = "a, or use `shoal service rm worker`"
 
 
@@ -28,15 +28,15 @@ def origin(text):
         ("-c a b", "-c a", "a b", [REFUSE]),
         ("-c a b", "-c a", "a", [REFUSE]),
         ("-c a committed", "a", "a", []),
-        ("-c a production", "-c a development", "a", [WARN]),
+        ("-c a production", "-c a development", "a", [REFUSE]),
         ("a override", "a", "a", [REFUSE]),
-        ("a override", "-c a", "a override", [WARN]),
+        ("a override", "-c a", "a override", [REFUSE]),
     ],
 )
 def test_compose_files(deployed, chosen, on_disk, expected):
     live = LiveRelease(origin=origin(deployed), sources=ReleaseSources(committed_files=("committed",)))
     assert [
-        harm_of(loss)
+        is_harmful(loss)
         for loss in inputs.compose_file_losses(live, origin(chosen), on_disk.split(), is_same_sender=False)
     ] == expected
 
@@ -92,7 +92,7 @@ def test_another_project():
         (LocalVariables(unset=["PLAIN"]), [REFUSE]),
         (LocalVariables(shortened=["UNRECORDED"]), [REFUSE]),
         (LocalVariables(defaulted=["KEY"]), [REFUSE]),
-        (LocalVariables(empty=["KEY"]), [WARN]),
+        (LocalVariables(empty=["KEY"]), [REFUSE]),
         (LocalVariables(unset=["KEY"], own=["KEY"]), [MENTION]),
         (LocalVariables(shortened=["ALWAYS_UNSET"], defaulted=["KEY"], given=["KEY"]), []),
     ],
@@ -104,13 +104,13 @@ def test_variables(here, expected):
         variables_at_default=("PLAIN",),
     )
     live = LiveRelease(inputs=("KEY", "COMMITTED", "PLAIN", "./optional"), sources=sources)
-    assert [harm_of(loss) for loss in variable_losses(live, lacking_variables(live, here))] == expected
+    assert [is_harmful(loss) for loss in variable_losses(live, lacking_variables(live, here))] == expected
 
 
 def test_a_script_may_generate_its_file_under_another_name_each_time():
     live = LiveRelease(origin=origin("-c generated1"), sources=ReleaseSources())
     (loss,) = inputs.compose_file_losses(live, origin("-c generated2"), (), is_same_sender=True)
-    assert harm_of(loss) == MENTION
+    assert is_harmful(loss) == MENTION
 
 
 def test_a_committed_variable_is_lost_if_its_file_is_not_read():
@@ -118,7 +118,7 @@ def test_a_committed_variable_is_lost_if_its_file_is_not_read():
     losses = variable_losses(
         live, lacking_variables(live, LocalVariables(defaulted=["MODE"]), reads_committed_files=False)
     )
-    assert [harm_of(loss) for loss in losses] == [REFUSE]
+    assert [is_harmful(loss) for loss in losses] == [REFUSE]
 
 
 def test_the_loader_notes_how_a_variable_gets_its_value():

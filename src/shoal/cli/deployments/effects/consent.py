@@ -1,4 +1,4 @@
-"""Decides whether a command with harmful effects goes on: a person is asked, and a script is warned."""
+"""Decides whether a command with harmful effects goes on: a person is asked, and a script is refused."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import click
 
 from shoal.cli.deployments.effects.output import print_warnings, refusal_lines
-from shoal.core.effects.harm import Harm, harm_of, harmful
+from shoal.core.effects.harm import harmful
 from shoal.errors import InvalidArgument
 from shoal.model.stacks.effects import Effect
 
@@ -33,21 +33,19 @@ class Consent:
 
     Args:
         is_given: by --accept-losses.
-        refuses: a script's certain losses.
         is_dry_run: nobody is asked, so the plan shows what a script would get.
     """
 
-    def __init__(self, *, is_given: bool, refuses: bool, is_dry_run: bool = False) -> None:
+    def __init__(self, *, is_given: bool, is_dry_run: bool = False) -> None:
         self.is_given = is_given
         self.asks = not is_given and not is_dry_run and has_person()
-        self.refuses = refuses
         self._accepted: list[Effect] = []
 
     def refusals(self, effects: Sequence[Effect]) -> list[str]:
         """Return the lines that say why a script may not go on; none if it may."""
-        has_certain_loss = any(harm_of(effect) == Harm.CERTAIN for effect in effects)
-        is_refused = has_certain_loss and self.refuses and not self.is_given and not self.asks
-        return refusal_lines(harmful(effects)) if is_refused else []
+        losses = harmful(effects)
+        is_refused = losses and not self.is_given and not self.asks
+        return refusal_lines(losses) if is_refused else []
 
     def obtain(self, effects: Sequence[Effect], question: str, if_not: str) -> None:
         """Warn of the harmful effects that are new. Raises InvalidArgument with `if_not` if a person says no."""

@@ -10,7 +10,7 @@ import click
 
 from shoal.cli.deployments.board import say
 from shoal.cli.screen import terminal_width
-from shoal.core.effects.harm import Harm, harm_of
+from shoal.core.effects.harm import is_harmful
 from shoal.core.effects.wording import loss_text, summary_lines
 from shoal.lib.safe_text import printable_line
 from shoal.model.stacks.effects import Effect
@@ -22,7 +22,7 @@ _MARGIN_COLUMNS = 3
 
 def print_summary(stack: str, effects: Iterable[Effect]) -> None:
     """A harmful effect of the whole stack has its warning instead of a line."""
-    for line in summary_lines(stack, (effect for effect in effects if effect.service or harm_of(effect) == Harm.NONE)):
+    for line in summary_lines(stack, (effect for effect in effects if effect.service or not is_harmful(effect))):
         say(line)
 
 

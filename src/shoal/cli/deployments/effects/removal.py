@@ -26,7 +26,7 @@ def check_removal(client: Client, ids: Mapping[str, Sequence[str]], *, is_confir
     plan = msgspec.convert(answer, RemovalPlan)
     if plan.obstacles:
         fail_with([*plan.obstacles, NOTHING_REMOVED])
-    Consent(is_given=is_confirmed, refuses=False).obtain(plan.effects, "Remove anyway?", NOTHING_REMOVED)
+    Consent(is_given=is_confirmed).obtain(plan.effects, "Remove anyway?", NOTHING_REMOVED)
 
 
 def remove_in_order(client: Client, services: Mapping[str, Json], remove: Callable[[str], bool]) -> None:
