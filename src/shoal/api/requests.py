@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
 import struct
 from collections.abc import Awaitable, Callable, Sequence
@@ -15,13 +16,14 @@ from aiohttp import web
 from shoal.api.context import CONTEXT, ManagerView
 from shoal.errors import InvalidArgument, Unavailable
 from shoal.language.golang_json import decode_body
-from shoal.language.stack_labels import AUTHOR_HEADER, DEPLOYMENT_HEADER
+from shoal.language.stack_labels import ACCEPTS_STALE_HEADER, AUTHOR_HEADER, DEPLOYMENT_HEADER
 from shoal.lib.safe_text import printable_line
 from shoal.lib.threads import PLANNING_THREADS
 from shoal.lib.units import parse_time_ns
 from shoal.manager.control.requests import Control
 from shoal.model.events import Event
 from shoal.model.states import LocalNodeState
+from shoal.raft.driver import NO_LEADER
 from shoal.store.view import View
 
 if TYPE_CHECKING:
@@ -37,6 +39,8 @@ ELECTION_TIMEOUT_SECONDS = 2.0
 SAFE = frozenset({"GET", "HEAD"})
 STALE = web.RequestKey("stale", bool)
 STALE_HEADER = "X-Shoal-Stale"
+# networks are missing, since Docker lists them without a leader too
+_SWARM_OBJECTS = re.compile(r"(/v[\d.]+)?/(services|tasks|nodes|secrets|configs|swarm)(/|$)")
 # What `tokens/guard.py` adds to a request: the caller, the view that it has waited for, its scope, and some functions.
 ACTOR = web.RequestKey("actor", str)
 CURRENT_VIEW = web.RequestKey("current_view", View)
@@ -83,6 +87,7 @@ async def read_view(request: web.Request) -> View:
     """Return a view that includes every write acknowledged before now.
 
     If no leader can be elected, GET requests are answered from this manager's store and marked stale by a header.
+    Docker's clients would take that for the present state, so they get Docker's error for the swarm's objects.
 
     Raises:
         Unavailable: this node is no manager, or there is no leader.
@@ -109,6 +114,8 @@ async def _read_with_timeout(request: web.Request, manager: ManagerView) -> View
             now = loop.time()
             lost_since = None if manager.has_quorum else now if lost_since is None else lost_since
             if lost_since is not None and now - lost_since >= ELECTION_TIMEOUT_SECONDS and request.method in SAFE:
+                if _SWARM_OBJECTS.match(request.path) and ACCEPTS_STALE_HEADER not in request.headers:
+                    raise Unavailable(NO_LEADER)
                 request[STALE] = True
                 return manager.store.view
             if now >= deadline:

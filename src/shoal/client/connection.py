@@ -18,7 +18,7 @@ from shoal.client.dialing import Dialer, TlsFiles, make_dialer, split_hosts
 from shoal.client.exchange import Body, Response, exchange
 from shoal.errors import ShoalError
 from shoal.language.predecessor import why_too_old
-from shoal.language.stack_labels import AUTHOR_HEADER
+from shoal.language.stack_labels import ACCEPTS_STALE_HEADER, AUTHOR_HEADER
 from shoal.lib.json_types import Json, ReadOnlyJson
 
 UNIX_SCHEME = "unix://"
@@ -293,6 +293,8 @@ class Client:
 
     def _send(self, method: str, target: str, body: Body, headers: Headers, timeout_seconds: float | None) -> Response:
         is_read, may_fail_over = method in ("GET", "HEAD"), self._failover is not None
+        if is_read:
+            headers = {ACCEPTS_STALE_HEADER: "true", **headers}
         while True:
             connection = kept = self._idle_connection()
             try:

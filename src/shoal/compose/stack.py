@@ -33,6 +33,7 @@ from shoal.compose.object_names import full_name, usual_name
 from shoal.compose.places import Places
 from shoal.compose.problems import Problems
 from shoal.errors import NotFound
+from shoal.language.port_addresses import PortKey
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
 from shoal.lib.user_text import lenient_text
@@ -103,6 +104,8 @@ class Stack(Struct):
     notes: tuple[str, ...] = ()
     # the services that have finished if they exit with 0 (core/tasks/identity.py)
     may_finish: tuple[str, ...] = ()
+    # the ports for which a file writes the address 0.0.0.0, each after its service
+    ports_meant_public: frozenset[tuple[str, PortKey]] = frozenset()
     # values of variables that a plan must not print
     passwords: frozenset[str] = frozenset()
     has_stored_variables: bool = False
@@ -164,6 +167,7 @@ def make_stack(
         written_paths=frozenset(conversion.written_paths),
         notes=tuple(conversion.notes),
         may_finish=tuple(conversion.may_finish),
+        ports_meant_public=frozenset(conversion.ports_meant_public),
         warnings=tuple(conversion.warnings),
         passwords=frozenset(passwords_in(project.variables, project.names_from_stored)),
         has_stored_variables=project.stored is not None,

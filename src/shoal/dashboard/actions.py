@@ -42,8 +42,8 @@ def _planned(*words: str, program: str = "docker") -> Action:
     return Action(words=("service", *words), program=program, asks=True, has_plan=True)
 
 
-def _destructive(*words: str, program: str = "docker") -> Action:
-    return Action(words=words, program=program, asks=True, is_destructive=True)
+def _destructive(*words: str, program: str = "docker", has_plan: bool = False) -> Action:
+    return Action(words=words, program=program, asks=True, has_plan=has_plan, is_destructive=True)
 
 
 ACTIONS: dict[str, Action] = {
@@ -60,8 +60,8 @@ ACTIONS: dict[str, Action] = {
         asks=True,
         has_plan=True,
     ),
-    "remove-service": _destructive("service", "rm", "{service}"),
-    "remove-stack": _destructive("stack", "rm", "{stack}"),
+    "remove-service": _destructive("service", "rm", "{service}", has_plan=True),
+    "remove-stack": _destructive("stack", "rm", "{stack}", has_plan=True),
     "activate": Action(words=("node", "update", "--availability=active", "{node}")),
     "pause": Action(words=("node", "update", "--availability=pause", "{node}")),
     "drain": Action(words=("node", "update", "--availability=drain", "{node}"), asks=True),

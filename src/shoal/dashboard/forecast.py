@@ -1,9 +1,9 @@
-"""Asks the manager what an action would do to a service's tasks, as `stack plan` does."""
+"""Asks the manager what an action would do, as `stack plan` does. `losses` are those that need a person's consent."""
 
 from __future__ import annotations
 
 import copy
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from urllib.parse import quote
 
 import msgspec
@@ -16,7 +16,7 @@ from shoal.dashboard.details import all_changes, network_names
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_uint
 from shoal.lib.json_types import Json
-from shoal.model.stacks.effects import Effect
+from shoal.model.stacks.effects import Effect, RemovalPlan
 
 
 def forecast(client: Client, action: str, service_id: str, values: Mapping[str, str]) -> Json:
@@ -40,6 +40,7 @@ def forecast(client: Client, action: str, service_id: str, values: Mapping[str, 
         "kept": len(found["Kept"]),
         "canaries": found["Canaries"] if action != "promote" else 0,
         "warnings": found["Warnings"],
+        "losses": _losses(msgspec.convert(found.get("Losses", ()), list[Effect])),
     }
 
 
@@ -50,8 +51,22 @@ def stack_forecast(client: Client, stack: str, deployment: str) -> Json:
     )
     effects = msgspec.convert(plan.get("Effects", ()), list[Effect])
     of_steps = [f"{step['Name']}: {text}" for step in plan["Services"] for text in step.get("Warnings", ())]
-    lines = [*summary_lines(stack, effects), *dict.fromkeys(map(warning_text, harmful(effects))), *of_steps]
-    return {"changes": [], "replaced": [], "stopped": [], "started": 0, "kept": 0, "canaries": 0, "warnings": lines}
+    return _without_tasks([*summary_lines(stack, effects), *_losses(effects), *of_steps], _losses(effects))
+
+
+def removal_forecast(client: Client, service_ids: Sequence[str]) -> Json:
+    """Return what other stacks lose with these services, in the form of `forecast`. Blocking."""
+    plan = msgspec.convert(client.post("/shoal/removals/plan", {"Services": service_ids}), RemovalPlan)
+    return _without_tasks(_losses(plan.effects), _losses(plan.effects))
+
+
+def _losses(effects: Sequence[Effect]) -> list[str]:
+    return list(dict.fromkeys(map(warning_text, harmful(effects))))
+
+
+def _without_tasks(warnings: list[str], losses: list[str]) -> Json:
+    tasks = {"replaced": [], "stopped": [], "started": 0, "kept": 0, "canaries": 0}
+    return {"changes": [], **tasks, "warnings": warnings, "losses": losses}
 
 
 def changed_spec(spec: Json, action: str, values: Mapping[str, str]) -> Json:

@@ -10,6 +10,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from http import HTTPStatus
 from importlib import resources
 from typing import Any
@@ -19,12 +20,13 @@ from aiohttp import web
 from shoal.client.connection import Client, RemoteError, UnknownRequest
 from shoal.dashboard.actions import ACTIONS, LAB_ACTIONS, Action, fill
 from shoal.dashboard.details import service_details, service_tasks
-from shoal.dashboard.forecast import forecast, stack_forecast
+from shoal.dashboard.forecast import forecast, removal_forecast, stack_forecast
 from shoal.dashboard.log_stream import LogChoice, Send, follow_log, last_lines
 from shoal.dashboard.security import SECURITY_HEADERS, cookie_name, is_same, refusal
 from shoal.dashboard.swarm_feed import SwarmFeed
 from shoal.dashboard.usage import service_usage
 from shoal.errors import Forbidden, InvalidArgument, ShoalError
+from shoal.lib.json_types import Json
 from shoal.model.base import Struct
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -233,18 +235,35 @@ class Dashboard:
         action, values, _ = await self._read_action(request)
         if not action.has_plan:
             raise InvalidArgument(f"action {request.match_info['action']} has no plan")
-        if "stack" in values:
-            return await _respond(lambda: stack_forecast(self.feed.client, values["stack"], values["deployment"]))
-        service_id = next((key for key, row in self.feed.services.items() if row["name"] == values["service"]), None)
+        return await _respond(self._forecasting(request.match_info["action"], values))
+
+    def _forecasting(self, action: str, values: Mapping[str, str]) -> Callable[[], Json]:
+        """Return a blocking function that asks the manager. Raises InvalidArgument."""
+        client, services = self.feed.client, self.feed.services
+        if action == "return-to":
+            return partial(stack_forecast, client, values["stack"], values["deployment"])
+        if action == "remove-stack":
+            return partial(
+                removal_forecast, client, [key for key in services if services[key]["stack"] == values["stack"]]
+            )
+        service_id = next((key for key in services if services[key]["name"] == values["service"]), None)
         if service_id is None:
             raise InvalidArgument(f"service {values['service']} not found")
-        return await _respond(lambda: forecast(self.feed.client, request.match_info["action"], service_id, values))
+        if action == "remove-service":
+            return partial(removal_forecast, client, [service_id])
+        return partial(forecast, client, action, service_id, values)
 
     async def _command(self, request: web.Request) -> web.Response:
-        action, _, words = await self._read_action(request)
+        action, values, words = await self._read_action(request)
+        program = action.program
+        if action.has_plan and values.get("accepted"):
+            plan = await asyncio.to_thread(self._forecasting(request.match_info["action"], values))
+            # the command refuses any other losses than those that the page has shown
+            if "\n".join(plan["losses"]) == values["accepted"]:
+                program, words = "shoal", [*words, "--accept-losses"]
         flags = ["--host", self.feed.client.host, *self._settings.tls_flags]
         code, output = await run_command([*flags, *words], action.limit_seconds)
-        shown = shlex.join([action.program, *words])
+        shown = shlex.join([program, *words])
         status = HTTPStatus.OK if code == 0 else HTTPStatus.CONFLICT
         return web.json_response({"command": shown, "output": output, "failed": code != 0}, status=status)
 

@@ -21,5 +21,9 @@ def is_short_name(name: str, stack: str, service_name: str) -> bool:
 
 # who makes a change, as the client claims; percent-encoded
 AUTHOR_HEADER = "X-Shoal-Author"
+# of requests: the client tells its user if it gets only the last known state
+ACCEPTS_STALE_HEADER = "X-Shoal-Accepts-Stale"
 # on a service that `shoal stop` has scaled to zero: the number of replicas that `shoal start` gives it back
 STOPPED_LABEL = "io.shoal.stopped-replicas"
+# the labels of a service's login, allow list and maintenance page, if a person has set these; separated by commas
+GUARDS_BY_HAND_LABEL = "io.shoal.guards-by-hand"

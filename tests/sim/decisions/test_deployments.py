@@ -265,12 +265,17 @@ def test_names_inside_a_project(swarm):
 
 
 def test_a_failed_lookup_keeps_the_live_digest(swarm, monkeypatch):
-    def deploy_with(resolved, release):
+    def deploy_with(resolved, release, command="deploy"):
         monkeypatch.setattr("shoal.cli.stacks.sent_logins.resolve_image", lambda *_, **__: resolved)
         write(db=service(1, restart="always"), web=site(release))
-        return swarm.shoal("deploy")
+        return swarm.shoal(command, fails=bool(resolved.error))
 
     deploy_with(ResolvedImage(f"busybox:latest@sha256:{'1' * 64}"), 1)
     swarm.journal.clear()
-    assert "image busybox stays as it is" in deploy_with(ResolvedImage("busybox:latest", error="it is down"), 2)
+    unanswered = ResolvedImage("busybox:latest", error="it is down")
+    verdict = deploy_with(unanswered, 2).splitlines()[-1]
+    assert ("Deployment 2 is live" in verdict, "image busybox may be outdated" in verdict) == (True, True)
     assert swarm.journal == ["+shop_web.1", "-shop_web.1"]
+    assert "image busybox may be outdated" in deploy_with(unanswered, 2, "stack deploy")
+    write(db=service(1, restart="always"), web=site(2))
+    swarm.shoal("deploy --resolve-image changed")

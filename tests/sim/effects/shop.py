@@ -26,14 +26,14 @@ PROJECT = {
             "image": "busybox",
             "environment": {"STOPS_IN": "0.1"},
             "volumes": ["data:/rows"],
-            "deploy": {"update_config": QUICK},
+            "deploy": {"labels": {"shoal.volume-kind": "database"}, "update_config": QUICK},
         },
     },
     "volumes": {"data": {}, "other": {}},
     "secrets": {"payment_key": {"file": "key"}},
 }
 OUTSIDE_GIT = {"key": "hunter-1", ".env": "MAIL=hunter-mail"}
-PLAIN, HARMFUL, CERTAIN = "plain", "harmful", "certain"
+PLAIN, HARMFUL = "plain", "harmful"
 
 
 class Shop:
@@ -156,7 +156,7 @@ SCENARIOS = {
     "a moved mount": Scenario(lambda shop: shop.edit("db", volumes=["data:/row"]), "/rows", HARMFUL, HARMFUL),
     "another volume": Scenario(lambda shop: shop.edit("db", volumes=["other:/rows"]), "/rows", HARMFUL, HARMFUL),
     "a downgraded database": Scenario(_database_upgraded_by_ann, "db", HARMFUL, HARMFUL),
-    "a scaling by hand": Scenario(lambda shop: shop.update_by_hand("--replicas 2"), "by hand", HARMFUL),
-    "a missing .env": Scenario(lambda shop: _written(shop.bob, {".env": None}), "MAIL", CERTAIN),
-    "a login that was set by hand": Scenario(_login_by_hand, "https://shop.localhost", CERTAIN),
+    "a scaling by hand": Scenario(lambda shop: shop.update_by_hand("--replicas 2"), "by hand", PLAIN),
+    "a missing .env": Scenario(lambda shop: _written(shop.bob, {".env": None}), "MAIL", HARMFUL),
+    "a login that was set by hand": Scenario(_login_by_hand, "https://shop.localhost", HARMFUL),
 }

@@ -1,4 +1,4 @@
-"""A person is asked, and a script is not stopped by a guess."""
+"""A person is asked, and a script is refused."""
 
 import base64
 
@@ -50,23 +50,23 @@ def test_only_a_yes_lets_a_harmful_deployment_write(shop, answering, command, na
 def test_nobody_is_asked(shop, answering, monkeypatch, name, flag, ci):
     clone = SCENARIOS[name].prepare(shop)
     monkeypatch.setenv("CI", ci)
-    assert "[y/N]" not in answering(clone, f"deploy --resolve-image never {flag}", "")
+    assert "[y/N]" not in answering(clone, f"deploy --resolve-image never {flag}", "", fails=bool(ci))
 
 
 def test_jobs_of_ci_may_bring_new_values_but_not_one_that_ann_has_replaced(shop, monkeypatch):
-    def job(name, **variables):
+    def job(name, *, fails=False, **variables):
         write(clone := shop.team.clone(name, "--depth=1"), {"key": "hunter-1", ".env": f"MAIL=hunter-{name}"})
         with monkeypatch.context() as patches:
             for variable, value in {"CI": "true", **variables}.items():
                 patches.setenv(variable, value)
-            return shop.deploy(clone)
+            return shop.deploy(clone, fails=fails)
 
     assert is_quiet(job("ci1", MAIL="hunter-old"))
     assert is_quiet(job("ci2"))
     assert is_quiet(job("ci3", MAIL="hunter-old"))
     write(shop.ann, {".env": "MAIL=hunter-new"})
-    shop.deploy(shop.ann)
-    assert "MAIL, which returns to an earlier value (ann@" in job("ci4", MAIL="hunter-old")
+    shop.deploy(shop.ann, "deploy --accept-losses")
+    assert "MAIL, which returns to an earlier value (ann@" in job("ci4", fails=True, MAIL="hunter-old")
 
 
 def test_a_new_key_may_be_deployed_again_after_its_release_was_undone(shop):
@@ -123,11 +123,11 @@ def test_a_script_does_not_roll_a_login_away(shop):
     shop.run(shop.ann, "rollback --accept-losses")
 
 
-def test_ci_is_warned_of_a_key_that_ci_has_replaced(shop, monkeypatch):
+def test_ci_does_not_bring_back_a_key_that_ci_has_replaced(shop, monkeypatch):
     monkeypatch.setenv("CI", "true")
-    for number, is_harmless in ((2, False), (3, True), (2, False)):
+    for number, is_harmless in ((2, True), (3, True), (2, False)):
         write(shop.ann, {"key": f"hunter-{number}"})
-        assert is_quiet(shop.deploy(shop.ann)) == is_harmless
+        assert is_quiet(shop.deploy(shop.ann, fails=not is_harmless)) == is_harmless
 
 
 def test_a_misspelt_service_stops_a_rollback(shop):
@@ -158,7 +158,7 @@ def test_a_folder_that_has_never_existed_is_no_loss(team, monkeypatch, command):
 def test_staging_is_told_that_it_would_overwrite_a_secret_of_production(shop):
     shop.project["secrets"]["payment_key"]["name"] = "shop_payment_key"
     write(shop.bob, {"key": "hunter-test"})
-    printed = shop.team.run(shop.edit("web", deploy={}), "stack plan --resolve-image never staging")
+    printed = shop.team.run(shop.edit("web", deploy={}), "stack plan --resolve-image never staging", fails=True)
     assert "secret shop_payment_key, which changes (it belongs to another stack)" in printed
 
 
@@ -183,7 +183,7 @@ def test_a_client_without_a_plan_gets_the_warnings_of_the_manager(shop):
 def test_an_update_through_the_api_warns_if_it_brings_withdrawn_data_back(shop, sends_secret):
     write(shop.ann, {"key": "hunter-2"})
     shop.deploy(shop.ann)
-    shop.run(shop.ann, "rollback")
+    shop.run(shop.ann, "rollback --accept-losses")
     if sends_secret:
         secret = shop.swarm.get("/secrets/shop_payment_key")
         data = {"Data": base64.b64encode(b"hunter-2").decode()}

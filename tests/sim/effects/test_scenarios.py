@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.effects.shop import CERTAIN, PLAIN, SCENARIOS, Shop
+from tests.sim.effects.shop import PLAIN, SCENARIOS, Shop
 
 DEPLOY, STACK_DEPLOY = "deploy", "stack deploy --wait"
 
@@ -23,14 +23,17 @@ def check_is_told(printed: str, word: str, harm: str) -> None:
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_a_change_is_told_in_the_same_way_by_all_commands(team, name, first, second):
     shop, scenario = Shop(team, first), SCENARIOS[name]
-    clone, is_certain = scenario.prepare(shop), scenario.harm == CERTAIN
-    is_refused = is_certain and second == DEPLOY
+    clone, is_refused = scenario.prepare(shop), scenario.harm != PLAIN
     plan = "stack plan" if second == DEPLOY else "stack deploy --dry-run"
     check_is_told(shop.deploy(clone, plan, fails=is_refused), scenario.word, scenario.harm)
     check_is_told(shop.deploy(clone, second, fails=is_refused), scenario.word, scenario.harm)
     if is_refused:
-        shop.deploy(clone, "deploy --accept-losses")
+        shop.deploy(clone, f"{second} --accept-losses")
     assert warnings_in(shop.deploy(clone, first)) == "", "the same deployment again"
     assert scenario.word in shop.run(clone, "stack history")
-    assert (warnings_in(shop.run(clone, "rollback")) == "") == (scenario.way_back == PLAIN)
+    if scenario.way_back != PLAIN:
+        assert "nothing was rolled back" in shop.run(clone, "rollback", fails=True)
+        shop.run(clone, "rollback --accept-losses")
+    else:
+        assert warnings_in(shop.run(clone, "rollback")) == ""
     shop.deploy(clone, second, fails=None)

@@ -20,10 +20,10 @@ def deploy_both(swarm, variable="URL=pg://postgres:5432/", **others):
 
 def test_a_renamed_service_is_a_harmful_effect(swarm):
     deploy_both(swarm)
-    assert USED in swarm.deploy("data", data_stack("db"), "--wait --prune")
+    assert USED in swarm.deploy("data", data_stack("db"), "--wait --prune --accept-losses")
 
 
-@pytest.mark.parametrize("line", ["service rm data_postgres", "stop data_postgres"])
+@pytest.mark.parametrize("line", ["service rm --accept-losses data_postgres", "stop data_postgres"])
 def test_other_commands_warn_too(swarm, line):
     deploy_both(swarm)
     assert USED in swarm.shoal(line)
@@ -63,3 +63,19 @@ def test_a_stack_stays_whole_if_another_uses_its_config(swarm):
     swarm.create("web", "--config page")
     assert "config 'page' is in use" in swarm.shoal("stack rm data", fails=True)
     assert len(swarm.get("/services")) == 2
+
+
+@pytest.mark.parametrize("command", ["stack rm", "stack rm --force", "service rm"])
+def test_a_script_takes_no_name_from_another_stack(swarm, command):
+    swarm.shoal("network create --driver overlay shared")
+    external = {"networks": {"shared": {"external": True}}}
+    swarm.deploy(
+        "data", json.dumps({"services": {"postgres": {"image": "busybox", "networks": ["shared"]}}} | external)
+    )
+    web = {"image": "busybox", "environment": ["URL=pg://postgres:5432/"], "networks": ["shared"]}
+    swarm.deploy("shop", json.dumps({"services": {"web": web}} | external))
+    name = "data" if "stack" in command else "data_postgres"
+    assert "nothing was removed" in swarm.shoal(f"{command} {name}", fails=True)
+    assert len(swarm.get("/services")) == 2
+    assert USED in swarm.shoal(f"{command} --accept-losses {name}")
+    assert len(swarm.get("/services")) == 1

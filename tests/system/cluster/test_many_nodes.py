@@ -157,6 +157,10 @@ def test_loss_of_quorum_and_a_new_cluster():
         first.docker("swarm", "update", "--dispatcher-heartbeat", "1s")
         second.kill_daemon()
         wait_for(lambda: get(first, "/info")["Swarm"]["Error"], "the loss is told")
+        assert "The swarm does not have a leader" in first.docker("service", "ls", check=False).stderr
+        first.docker("network", "ls")
+        listed = first.shoal("service", "ls")
+        assert ("web" in listed.stdout, "last known state" in listed.stderr) == (True, True)
         status, headers, body = attach_response(first, "/services")
         assert (status, headers.get("X-Shoal-Stale"), len(body)) == (200, "true", 1)
         refused = first.docker("service", "scale", "-d", "web=5", check=False)
@@ -178,7 +182,16 @@ def test_loss_of_quorum_and_a_new_cluster():
 
 
 def attach_response(host: LabNode, path: str) -> tuple[int, dict[str, str], object]:
-    asked = ("curl", "-sS", "-i", "--unix-socket", str(host.socket_path), f"http://shoal{path}")
+    asked = (
+        "curl",
+        "-sS",
+        "-i",
+        "-H",
+        "X-Shoal-Accepts-Stale: true",
+        "--unix-socket",
+        str(host.socket_path),
+        f"http://shoal{path}",
+    )
     head, _, body = host.execute(*asked).stdout.partition("\n\n")
     first, *lines = head.splitlines()
     headers = {name: value for name, _, value in (line.partition(": ") for line in lines)}

@@ -156,6 +156,20 @@ def test_actions_say_what_they_will_do_and_run_the_command_that_they_show(lab: L
     lab.node("m2").docker("node", "update", "--availability=active", "w1")
 
 
+def test_a_person_accepts_only_the_losses_that_the_page_has_shown(lab: Lab, page: Page) -> None:
+    create(lab, "store", "busybox", "sleep", "1000")
+    lab.node("m2").docker("service", "update", *QUICK, "--mount-add", "source=rows,target=/rows", "store")
+    open_service(page, "store")
+    page.find("[data-action=rollback]")
+    assert "production loses the data of store" in page.ask("rollback")
+    lab.node("m2").docker("service", "update", *QUICK, "--mount-add", "source=more,target=/more", "store")
+    page.click("dialog button[value=yes]")
+    page.find(".outcome.failed", "nothing was rolled back")
+    assert "/more" in page.ask("rollback")
+    page.click("dialog button[value=yes]")
+    page.wait(lambda: len(spec(lab, "store")["TaskTemplate"]["ContainerSpec"]["Mounts"]) == 1, "it is rolled back")
+
+
 def test_a_failure_stays_visible_and_markup_stays_text(lab: Lab, page: Page) -> None:
     words = ("--restart-condition", "none", "--label", f"com.docker.stack.namespace={MARKUP}", "--env", f"A={MARKUP}")
     create(lab, "odd", *words, "busybox", "sh", "-c", 'echo "$A" >&2; exit 7')

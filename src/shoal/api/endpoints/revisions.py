@@ -78,7 +78,7 @@ async def preview_rollback(request: web.Request) -> web.Response:
     view, service = await read_object(request, find_service)
     now_ns = require_manager(request).store.clock.now_ns()
     forecast = await PLANNING_THREADS.run(forecast_rollback, view.copy(), service, revision, now_ns)
-    return json_response(_forecast_view(forecast))
+    return json_response(_forecast_view(forecast) | {"Losses": forecast.losses})
 
 
 async def roll_back(request: web.Request) -> web.Response:

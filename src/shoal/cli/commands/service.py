@@ -57,8 +57,9 @@ service = LazyGroup(
 
 
 @command("rm", "SERVICE [SERVICE...]", "Remove services")
+@flag("--accept-losses", text="Say yes to what other stacks lose")
 @click.argument("names", metavar="SERVICE", nargs=-1, required=True)
-def remove(names: tuple[str, ...]) -> None:
+def remove(names: tuple[str, ...], accept_losses: bool | None) -> None:
     """Remove services, each after those that depend on it. Errors are reported at the end."""
     from shoal.cli.deployments.effects.removal import check_removal, remove_in_order
 
@@ -79,7 +80,8 @@ def remove(names: tuple[str, ...]) -> None:
         return True
 
     if services:
-        check_removal(client, {"service": [service["ID"] for service in services.values()]})
+        ids = [service["ID"] for service in services.values()]
+        check_removal(client, {"service": ids}, accepts_losses=bool(accept_losses))
         remove_in_order(client, services, delete)
     fail_with(errors)
 

@@ -59,13 +59,17 @@ def promote(name: str, detach: bool | None, quiet: bool | None) -> None:
 
 
 @command("rollback", "[OPTIONS] SERVICE", "Roll a service back to a previous revision")
+@flag("--accept-losses", text="Say yes to what production loses by this rollback")
 @flag("--detach", text="Don't wait for the service to converge", short="-d")
 @flag("--quiet", text="Suppress progress output", short="-q")
 @flag("--to", "uint", "Revision to return to, see `history` (default: the previous one)", parse=parse_uint)
 @service_argument("name")
-def rollback(name: str, detach: bool | None, quiet: bool | None, to: int | None) -> None:
+def rollback(name: str, detach: bool | None, quiet: bool | None, to: int | None, accept_losses: bool | None) -> None:
     """Roll back."""
+    from shoal.cli.deployments.effects.service_rollback import check_rollback
+
     client = connect()
+    check_rollback(client, name, to, accepts_losses=bool(accept_losses))
     if to is None:
         found = client.change(f"/services/{name}", query={"rollback": "previous"})
     else:

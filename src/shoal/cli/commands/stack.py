@@ -92,13 +92,19 @@ def list_services(name: str | None, filter: tuple[str, ...], format: str | None,
 
 
 @command("rm", "[OPTIONS] [STACK...]", "Remove stacks")
+@flag("--accept-losses", text="Say yes to what other stacks lose")
 @flag("--detach", text="Do not wait for their tasks (default)", short="-d")
 @flag("--force", text="Don't ask before removing volumes, or a stack that isn't named", short="-f")
 @flag("--volumes", text="Also remove their volumes with all data, on all nodes, and their stored variables", short="-v")
 @flag("--wait", text="Wait until their tasks have gone")
 @click.argument("names", metavar="STACK", nargs=-1)
 def remove(
-    names: tuple[str, ...], detach: bool | None, wait: bool | None, volumes: bool | None, force: bool | None
+    names: tuple[str, ...],
+    detach: bool | None,
+    wait: bool | None,
+    volumes: bool | None,
+    force: bool | None,
+    accept_losses: bool | None,
 ) -> None:
     """Remove services, secrets, configs and networks of stacks, unless any of them can't go."""
     from shoal.cli.deployments.effects.removal import check_removal, remove_in_order
@@ -114,7 +120,7 @@ def remove(
     # one stack may use what another has
     found = {kind: dict(sorted(pair for each in stacks.values() for pair in each[kind].items())) for kind in KINDS}
     ids = {kind: [id_of(kind, item) for item in found[kind].values()] for kind in KINDS}
-    check_removal(client, ids, is_confirmed=bool(force))
+    check_removal(client, ids, accepts_losses=bool(accept_losses))
     with_variables = [name for name in names if stored_variables(name, with_values=False) is not None]
     doomed, doomed_variables = (
         _confirmed_data(client, names, with_variables, force=bool(force)) if volumes else ({}, [])

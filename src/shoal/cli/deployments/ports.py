@@ -6,15 +6,18 @@ deployment that opens a port says so, so that the line is read.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
 from shoal.cli.stacks.state import CurrentStack
 from shoal.compose.stack import Stack
-from shoal.core.services.public_ports import closing_advice, database_at, port_text, public_ports
-from shoal.model.deployments import Remark
+from shoal.core.effects.addresses import opened_databases
+from shoal.core.services.public_ports import closing_advice, key_of, port_text, public_ports
+from shoal.lib.json_types import ReadOnlyJson
+from shoal.model.base import replace
 from shoal.model.specs import PortConfig, ServiceSpec
+from shoal.model.stacks.effects import Effect
 from shoal.model.status.finding import listed
 
 
@@ -25,13 +28,17 @@ def opened_ports(current: CurrentStack, stack: Stack) -> Iterator[str]:
         yield f"{listed([port_text(port) for port in ports])} of {spec.name} to everybody, on {where}"
 
 
-def opened_databases(current: CurrentStack, stack: Stack) -> Iterator[Remark]:
-    """Yield a warning for each port of a database that becomes public."""
-    for spec, ports in _newly_public(current, stack):
-        for port in ports:
-            if database := database_at(spec, port):
-                text = f"{port_text(port)} makes {database} public, past the hosts' firewalls; {closing_advice(port)}"
-                yield Remark(name=spec.name, text=text, topic="port", detail=f"{port.published_port}/{port.protocol}")
+def database_effects(current: CurrentStack, stack: Stack) -> Iterator[Effect]:
+    """Yield each port of a database that becomes public, unless the file says so."""
+    live = _specs_with_ports(service["Spec"] for service in current.by_kind["service"].values())
+    for name, port, effect in opened_databases(live, _specs_with_ports(stack.services.values())):
+        if (name, key_of(port)) not in stack.ports_meant_public:
+            meant = f"0.0.0.0:{port.published_port or ''}:{port.target_port}"
+            yield replace(effect, remedy=f"{closing_advice(port)}; if it is meant for everybody, write {meant}")
+
+
+def _specs_with_ports(specs: Iterable[ReadOnlyJson]) -> list[ServiceSpec]:
+    return [msgspec.convert(spec, ServiceSpec) for spec in specs if (spec.get("EndpointSpec") or {}).get("Ports")]
 
 
 def _newly_public(current: CurrentStack, stack: Stack) -> Iterator[tuple[ServiceSpec, list[PortConfig]]]:

@@ -14,8 +14,9 @@ import click
 
 from shoal.cli.deployments.effects.consent import Consent, has_person, says_yes
 from shoal.cli.deployments.effects.output import print_summary
+from shoal.cli.deployments.effects.own_checks import with_own_checks
 from shoal.cli.deployments.plan import plan_deploy
-from shoal.cli.deployments.ports import opened_databases, opened_ports
+from shoal.cli.deployments.ports import opened_ports
 from shoal.cli.deployments.recording import Account, Recording
 from shoal.cli.deployments.writing import apply_changes
 from shoal.cli.session import connect
@@ -153,6 +154,7 @@ def prepare_deployment(
         _check_has_services(draft)
 
     comparison = _compare_with_live_release(draft, request)
+    comparison = with_own_checks(comparison, options.selection, draft.project, desired, current, draft.live)
     losses = comparison.losses if request.changes_services else ()
     effects = [*dict.fromkeys(losses), *draft.writable.conflicts]
     is_stopped = bool(consent.refusals(effects))
@@ -289,7 +291,7 @@ def _findings_about_changes(
     """Return what the swarm has found about the services that change, together with what this client has found."""
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
     findings = draft.findings.without(unchanged)
-    warnings = [*findings.warnings, *draft.writable.warnings, *opened_databases(draft.current, draft.desired)]
+    warnings = [*findings.warnings, *draft.writable.warnings]
     return findings._replace(obstacles=[*findings.obstacles, *mount_obstacles], warnings=warnings)
 
 

@@ -61,8 +61,9 @@ def deploy(request: Request, turn: Turn, given: Json, began_at: float) -> None:
         raise
     with suppress(ShoalError):
         _print_remarks(plan, deployment)
-    say(wording.verdict(stack, deployment, round(time.monotonic() - began_at), is_new=bool(recording.number)))
-    if not wording.is_success(deployment):
+    seconds, unchecked = round(time.monotonic() - began_at), plan.current.unchecked_images
+    say(wording.verdict(stack, deployment, seconds, is_new=bool(recording.number), unchecked=unchecked))
+    if unchecked or not wording.is_success(deployment):
         raise SystemExit(1)
 
 

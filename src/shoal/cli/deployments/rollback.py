@@ -24,7 +24,6 @@ from shoal.cli.session import connect
 from shoal.client.author import author
 from shoal.client.connection import Client
 from shoal.core.effects.harm import harmful
-from shoal.errors import InvalidArgument
 from shoal.language.texts import age_text, ellipsis
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
@@ -53,8 +52,6 @@ def roll_back_stack(given: Json, stack: str) -> None:
     _print_plan(stack, plan)
     effects = _effects_of(plan)
     print_summary(stack, effects)
-    if refusals := consent.refusals(effects):
-        raise InvalidArgument("\n".join(["nothing was rolled back:", *refusals]))
     # a person has answered already for what can be left out
     unasked = [effect for effect in effects if not (consent.asks and _names_to_leave_out(effect))]
     consent.obtain(unasked, "Roll back anyway?", "nothing was rolled back")
@@ -123,7 +120,7 @@ def _print_plan(stack: str, plan: Json) -> None:
         if step.get("IsTrial"):
             click.echo(f"! {step['Name']}: that release has never passed, so it gets a trial first")
     if plan.get("IsOfHotfixes"):
-        say("The newest changes were made by hand, so only those are undone. To go further back, roll back again.")
+        say("The newest changes were made by hand, so only those are undone. To go further back, use --to.")
     elif not _changes_services(plan) and not any(step.get("Remedy") for step in plan["Services"]):
         say(f"No service changes. To go further back, use --to with a number from `shoal stack history {stack}`.")
 

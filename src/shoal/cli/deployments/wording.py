@@ -90,9 +90,16 @@ def warnings_of(stack: str, deployment: Json, members: Collection[str] = ()) -> 
     return warnings
 
 
-def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool) -> str:
+def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool, unchecked: Collection[str] = ()) -> str:
     """Return the last line of a command. Unless the deployment `is_new`, that command has changed nothing."""
-    return _with_running_steps(_outcome_text(stack, deployment, seconds, is_new=is_new), stack, deployment)
+    text = _with_running_steps(_outcome_text(stack, deployment, seconds, is_new=is_new), stack, deployment)
+    return f"{text.removesuffix('.')}. But {unchecked_text(unchecked)}." if unchecked else text
+
+
+def unchecked_text(images: Collection[str]) -> str:
+    """Name the tags that their registries haven't answered for."""
+    what = "image {} may be outdated, since its" if len(images) == 1 else "the images {} may be outdated, since their"
+    return f"{what.format(listed(sorted(images)))} registry couldn't be asked; deploy again once it answers"
 
 
 def _with_running_steps(text: str, stack: str, deployment: Json) -> str:

@@ -14,6 +14,7 @@ from shoal.cli.deployments.preparation import Request, prepare_deployment
 from shoal.cli.deployments.recording import Recording
 from shoal.cli.deployments.turn import turn_for
 from shoal.cli.deployments.waiting import wait_for_verdict
+from shoal.cli.deployments.wording import unchecked_text
 from shoal.cli.project_names import check_is_no_service, stack_name
 from shoal.cli.session import connect
 from shoal.cli.stacks.files import read_project
@@ -21,7 +22,7 @@ from shoal.cli.stacks.git.checkout import paths_of, read_checkout
 from shoal.cli.stacks.options import stack_options
 from shoal.cli.stacks.stored_variables import stored_variables
 from shoal.client.connection import DaemonUnreachable, RemoteError
-from shoal.errors import InvalidArgument, NotFound
+from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.lib.json_types import Json
 
 
@@ -60,6 +61,8 @@ def deploy(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
             number, unchanged = recording.number or turn.last_number, prepared.current.unchanged_at
             quiet = bool(given["quiet"])
             wait_for_verdict(client, stack, number, prepared.specs, unchanged, given["timeout"], quiet=quiet)
+        if prepared.current.unchecked_images:
+            raise ShoalError(unchecked_text(prepared.current.unchecked_images))
 
 
 def _request(given: Json, name: str | None, policy: DeploymentPolicy, *, is_dry_run: bool) -> Request:

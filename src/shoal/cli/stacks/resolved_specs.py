@@ -18,6 +18,7 @@ from shoal.cli.services.spec import familiar_image
 from shoal.cli.session import filter_query
 from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
+from shoal.client.connection import RemoteError
 from shoal.client.parallel import in_parallel
 from shoal.compose.stack import Stack
 from shoal.language.image_reference import has_registry
@@ -58,13 +59,23 @@ def _resolved_or_live(current: CurrentStack, image: str, logins: SentLogins, *, 
     live = {spec["TaskTemplate"]["ContainerSpec"]["Image"] for spec in users}
     is_known = len(live) == 1 and "@" in min(live) and "@" not in image and image not in current.built
     found = logins.look_up(current.client, image)
-    if found.error and not quiet and not is_known:
-        warn_of_missing_digest(found)
-    if not found.error or not is_known:
+    if not found.error:
         return found
-    if not quiet:
+    if "@" not in image and image not in current.built and (is_known or _was_pulled(current, image)):
+        current.unchecked_images.add(image)
+    if not quiet and is_known:
         click.echo(f"warning: image {image} stays as it is, even if a newer one was pushed: {found.error}", err=True)
-    return ResolvedImage(min(live))
+    elif not quiet:
+        warn_of_missing_digest(found)
+    return ResolvedImage(min(live)) if is_known else found
+
+
+def _was_pulled(current: CurrentStack, image: str) -> bool:
+    """Nodes then start their earlier copy of a tag. One that they lack fails the deployment, which says so itself."""
+    try:
+        return bool(current.client.get(f"/shoal/distribution/{image}/sources")["PulledDigest"])
+    except RemoteError:
+        return False
 
 
 def _spec_to_send(

@@ -40,6 +40,8 @@ class CurrentStack:
         self._name = stack.name
         self._about_files: Json | None = None
         self._silent_nodes: set[str] = set()
+        # the tags that their registries haven't answered for
+        self.unchecked_images: set[str] = set()
         self.run_again: Collection[str] = ()
         self.obstacles: list[Remark] = []
         self.unchanged_at: dict[str, str] = {}

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.places import Places
 from shoal.compose.problems import Problems
+from shoal.language.port_addresses import PortKey
 from shoal.lib.json_types import Json
 
 Fields = Mapping[str, Cursor]
@@ -41,6 +42,7 @@ class Conversion:
         self.steps: set[str] = set()
         self.may_finish: list[str] = []
         self.port_count = 0
+        self.ports_meant_public: set[tuple[str, PortKey]] = set()
 
     def note(self, text: str) -> None:
         """Add a remark that needs no edit. All share one line, so it names no place."""

@@ -13,6 +13,7 @@ from shoal.lib.addresses import MAX_PORT
 from shoal.lib.json_types import Json
 
 _KEYS = frozenset({"target", "published", "protocol", "mode", "host_ip", "name", "app_protocol"})
+_EVERY_ADDRESS = ("0.0.0.0", "::")  # noqa: S104
 
 
 def convert_ports(conversion: Conversion, spec: Json, cursor: Cursor) -> None:
@@ -32,7 +33,10 @@ def convert_ports(conversion: Conversion, spec: Json, cursor: Cursor) -> None:
             for port in found:
                 published, target, protocol = port.get("PublishedPort", 0), port["TargetPort"], port["Protocol"]
                 ports[published, target, protocol, port["PublishMode"]] = port
-                addresses.setdefault(port_key(protocol, published, target), set()).add(address)
+                key = port_key(protocol, published, target)
+                if address in _EVERY_ADDRESS:
+                    conversion.ports_meant_public.add((spec["Name"], key))
+                addresses.setdefault(key, set()).add("" if address in _EVERY_ADDRESS else address)
                 conversion.places.note(each, spec["Name"], "port", detail_of("port", port))
     if ports:
         spec["EndpointSpec"]["Ports"] = [ports[key] for key in sorted(ports)]
@@ -45,12 +49,14 @@ def convert_ports(conversion: Conversion, spec: Json, cursor: Cursor) -> None:
 
 
 def _address(cursor: Cursor, text: str) -> str:
-    """Return an address in its usual form; empty for all addresses."""
+    """Return an address in its usual form; empty if there is none."""
+    if text in ("", "[]"):
+        return ""
     try:
-        address = ip_address(text.removeprefix("[").removesuffix("]") or "::")
+        address = ip_address(text.removeprefix("[").removesuffix("]"))
     except ValueError:
         raise cursor.error(f'"{text}" is not an IP address; write [ADDRESS:]PUBLISHED:TARGET') from None
-    return "" if address.is_unspecified else str(address)
+    return str(address)
 
 
 def _short(cursor: Cursor) -> tuple[str, list[Json]]:

@@ -41,6 +41,7 @@ def parse_env_file(
     inputs: Inputs | None = None,
     *,
     earlier: Mapping[str, str] | None = None,
+    unset: dict[str, str] | None = None,
 ) -> dict[str, str]:
     """Parse an env file like Compose does.
 
@@ -54,6 +55,7 @@ def parse_env_file(
         warn: called for each variable that is used but not set.
         inputs: notes the variables that are used.
         earlier: the variables of earlier files; earlier lines take precedence over them.
+        unset: gets each variable that is used but not set, with the name of the one in whose value it is.
 
     Raises:
         InvalidArgument: a malformed line or an unclosed quote; names file and line.
@@ -70,9 +72,11 @@ def parse_env_file(
             found[name] = variables.text(value)
         except ValueError as error:
             raise InvalidArgument(f"{file}:{line}: {error}") from None
-        for unset in variables.unset[known:]:
+        for missing in variables.unset[known:]:
+            if unset is not None:
+                unset.setdefault(missing, name)
             # what follows a dollar sign in a password is a part of that password
-            what = f"a variable in {name}" if looks_confidential(name) else f"the variable {unset}"
+            what = f"a variable in {name}" if looks_confidential(name) else f"the variable {missing}"
             warn(f"{file}:{line}: {what} is not set; write $$ for a dollar sign")
     return found
 

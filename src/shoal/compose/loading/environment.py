@@ -115,7 +115,9 @@ class EnvironmentFiles:
             parse_raw_env_file(text, {**earlier, **variables})
             # the quotes in the text of stored variables are Shoal's own
             if is_raw and not is_stored
-            else parse_env_file(text, name, variables, self._warn, self._inputs, earlier=earlier)
+            else parse_env_file(
+                text, name, variables, self._warn, self._inputs, earlier=earlier, unset=self._inputs.unset
+            )
         )
         if any(is_encrypted(value) for key, value in found.items() if key not in own and key != SOPS_CHECKSUM):
             self._problems.add(f"{name} {STILL_ENCRYPTED}")

@@ -13,6 +13,8 @@ class Inputs:
         directory: of the project.
         given: those that have a value.
         missing: those that aren't set, and leave a gap.
+        unset: those that aren't set, and are used without a default. If only an env file uses one, it has the name
+            of the variable in whose value it is.
         defaulted: those that aren't set, and for which the file has another value, with those values.
         empty: those that are set to nothing.
         given_as_default: those whose value is the one that the file has for them anyway.
@@ -27,6 +29,7 @@ class Inputs:
         self.directory = "/"
         self.given: set[str] = set()
         self.missing: list[str] = []
+        self.unset: dict[str, str] = {}
         self.defaulted: dict[str, set[str]] = {}
         self.empty: set[str] = set()
         self.given_as_default: set[str] = set()

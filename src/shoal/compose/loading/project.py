@@ -246,7 +246,7 @@ class Loader:
                 if env_files:
                     raise
                 continue
-            parsed = parse_env_file(text, path, outer, self._warn, earlier=found)
+            parsed = parse_env_file(text, path, outer, self._warn, earlier=found, unset=self._inputs.unset)
             self._expansion_limit.count_nested(path, parsed)
             found |= parsed
         return found | dict(outer)
@@ -316,6 +316,7 @@ class Loader:
                 document = Document(found, replaced)
                 merged = merge(without(merged, replaced), extender.extended(Source(path, directory, document)))
         for variable in variables.unset:
+            self._inputs.unset[variable] = ""
             self._warn(f"the variable {variable} is not set; using an empty string")
         self._note_mount_sources(variables, directory)
         return _with_services(merged, _with_build_context)

@@ -50,6 +50,8 @@ def requested_target(view: SwarmView, stack: str, to: int | None) -> StackTarget
     history = history_of(view, stack)
     if not history or not has_services(view, stack):
         raise InvalidArgument(f"stack {stack} has no history: only `shoal deploy` and `shoal stack deploy` record one")
+    if to is None and _follows_rollback(history):
+        return _target_after_rollback(view, history)
     if to is None:
         number = _last_live(history)
         of_hotfixes = _target_of_hotfixes(view, history, number)
@@ -82,6 +84,29 @@ def requested_target(view: SwarmView, stack: str, to: int | None) -> StackTarget
     for name, change in target.changes.items():
         changes[name] = replace(change, before=change.after, after=changes.get(name, change).after, stable=None)
     return StackTarget(number=number, left_at_ns=left_at_ns, changes=changes, unproven=tuple(target.changes))
+
+
+def _follows_rollback(history: Sequence[StackDeployment]) -> bool:
+    """Whether the newest deployment that is worth undoing is itself a rollback."""
+    for deployment in reversed(history):
+        if deployment.note:
+            return True
+        if _is_release(deployment) or not deployment.state.was_live:
+            return False
+    return False
+
+
+def _target_after_rollback(view: SwarmView, history: Sequence[StackDeployment]) -> StackTarget:
+    """A colleague or a retried job may have seen the same bad release, and must not bring it back."""
+    last = history[-1]
+    of_hotfixes = _target_of_hotfixes(view, history, last.number)
+    if of_hotfixes is None:
+        rollback = next(deployment for deployment in reversed(history) if deployment.note)
+        raise InvalidArgument(
+            f"nothing was rolled back: {rollback.author} has rolled stack {last.stack} back already; "
+            f"to go elsewhere, use --to with a number from `shoal stack history {last.stack}`"
+        )
+    return of_hotfixes
 
 
 def _would_remove_everything(view: SwarmView, stack: str, changes: Mapping[str, ServiceChange]) -> bool:

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator
 
 from shoal.core.effects.release import Release
 from shoal.core.effects.wording import listed_names
-from shoal.core.routes.guards import ended_guards
+from shoal.core.routes.guards import EndedGuard, ended_guards
+from shoal.core.routes.guards_by_hand import guards_by_hand
 from shoal.core.routes.labels import routing_of
+from shoal.core.routes.options import RouteOptions
 from shoal.core.services.defaults import is_replicated, replicas_of
-from shoal.core.services.public_ports import port_text
-from shoal.core.settings.service import AUTOSCALE
-from shoal.model.deployments import ChangesByHand
+from shoal.core.services.public_ports import database_at, key_of, port_text, public_ports
+from shoal.core.settings.service import AUTOSCALE, HTTPS_MAINTENANCE
 from shoal.model.routes import EXACT
-from shoal.model.specs import ServiceSpec
+from shoal.model.specs import PortConfig, ServiceSpec
 from shoal.model.stacks.effects import Effect, Evidence, Kind
 
 
@@ -30,13 +31,28 @@ def address_effects(live: Release, wanted: Release) -> Iterator[Effect]:
         ]:
             yield Effect(service=name, text=f"serves {listed_names(changed)} differently")
     for name, addresses in before.items():
-        if gone := listed_names(addresses.keys() - remaining):
+        gone = addresses.keys() - remaining
+        if ports := listed_names(gone - _routes(live.specs[name]).keys()):
+            yield Effect(text=f"Removes {ports}")
+        if urls := listed_names(gone & _routes(live.specs[name]).keys()):
             yield Effect(
                 kind=Kind.ADDRESS_GOES,
-                text=f"Removes {gone}",
-                loss=f"{gone}, which {name} no longer serves",
-                remedy="to keep it, check the service's ports, labels and replicas",
+                text=f"Removes {urls}",
+                loss=f"{urls}, which {name} no longer serves",
+                remedy="to keep it, check the service's labels and replicas",
             )
+
+
+def opened_databases(
+    live: Iterable[ServiceSpec], wanted: Iterable[ServiceSpec]
+) -> Iterator[tuple[str, PortConfig, Effect]]:
+    """Yield each port of a database that becomes public, after its service. A port may pass to a renamed service."""
+    were_open = {key_of(port) for spec in live for port in public_ports(spec) if database_at(spec, port)}
+    for spec in wanted:
+        for port in public_ports(spec):
+            if (database := database_at(spec, port)) and key_of(port) not in were_open:
+                text = f"{port_text(port)} of {spec.name} makes {database} public, past the hosts' firewalls"
+                yield spec.name, port, Effect(kind=Kind.DATABASE_OPENS, text=text)
 
 
 def may_answer(spec: ServiceSpec) -> bool:
@@ -46,25 +62,34 @@ def may_answer(spec: ServiceSpec) -> bool:
 
 def _addresses(spec: ServiceSpec) -> dict[str, object]:
     """Return the settings of each route and published port."""
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    return {**_routes(spec), **{port_text(port): port.target_port for port in ports}}
+
+
+def _routes(spec: ServiceSpec) -> dict[str, RouteOptions]:
     routing = routing_of(spec.labels)
     routes = routing.routes if routing is not None else {}
-    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
-    urls = {f"https://{route.host}{route.path.removesuffix(EXACT)}": options for route, options in routes.items()}
-    return {**urls, **{port_text(port): port.target_port for port in ports}}
+    return {f"https://{route.host}{route.path.removesuffix(EXACT)}": options for route, options in routes.items()}
 
 
-def guard_effects(live: Release, wanted: Release, by_hand: Mapping[str, ChangesByHand]) -> Iterator[Effect]:
+def guard_effects(live: Release, wanted: Release) -> Iterator[Effect]:
     owners = {address: name for name, spec in live.specs.items() for address in _addresses(spec)}
     for name, spec in wanted.specs.items():
         predecessors = {name, *(owners.get(address, name) for address in _addresses(spec))}
         for predecessor in sorted(predecessors & live.specs.keys()):
-            set_by_hand = by_hand.get(predecessor, ChangesByHand()).lost
-            for guard in ended_guards(live.specs[predecessor].labels, spec.labels):
+            labels = live.specs[predecessor].labels
+            for guard in ended_guards(labels, spec.labels):
                 yield Effect(
-                    kind=Kind.LOGIN_GOES if guard.is_login else Kind.PROTECTION_ENDS,
+                    kind=_kind_of(guard),
                     text=f"Removes {guard.text}",
                     loss=guard.text,
                     remedy=guard.label
                     and f"to keep it, set the label {guard.label} of {name} (for a stack, in its file)",
-                    evidence=(Evidence.SET_BY_HAND,) if f"Labels.{guard.label}" in set_by_hand else (),
+                    evidence=(Evidence.SET_BY_HAND,) if guard.label in guards_by_hand(labels) else (),
                 )
+
+
+def _kind_of(guard: EndedGuard) -> Kind:
+    if guard.label == HTTPS_MAINTENANCE.label:
+        return Kind.MAINTENANCE_ENDS
+    return Kind.LOGIN_GOES if guard.is_login else Kind.PROTECTION_ENDS

@@ -10,7 +10,8 @@ import msgspec
 from shoal.core.deployments.history import is_same
 from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template
 from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.language.stack_labels import STOPPED_LABEL
+from shoal.core.settings.service import HTTPS_MAINTENANCE
+from shoal.language.stack_labels import GUARDS_BY_HAND_LABEL, STOPPED_LABEL
 from shoal.model.deployments import ChangesByHand, DeploymentPhase, StackDeployment
 from shoal.model.objects import Revision
 from shoal.model.specs import ServiceSpec
@@ -18,7 +19,12 @@ from shoal.model.specs import ServiceSpec
 MAX_DIGITS = 20
 _CONTAINER = "TaskTemplate.ContainerSpec."
 # a restart changes nothing that could be lost, and the platforms follow the image
-_NO_SETTINGS = ("TaskTemplate.ForceUpdate", "TaskTemplate.Placement.Platforms", f"Labels.{STOPPED_LABEL}")
+_NO_SETTINGS = (
+    "TaskTemplate.ForceUpdate",
+    "TaskTemplate.Placement.Platforms",
+    f"Labels.{STOPPED_LABEL}",
+    f"Labels.{GUARDS_BY_HAND_LABEL}",
+)
 
 
 def changes_by_hand(
@@ -87,9 +93,15 @@ def _settings(spec: ServiceSpec) -> dict[str, Any]:
     fields["EndpointSpec"] = msgspec.to_builtins(comparable_endpoint(spec.endpoint_spec))
     container = fields["TaskTemplate"].get("ContainerSpec", {})
     container["Env"] = {line.partition("=")[0]: line for line in container.get("Env", ())}
+    for reference in (*container.get("Secrets", ()), *container.get("Configs", ())):
+        # the ledger judges their data
+        reference.pop("Version", None)
     if spec.labels.get(STOPPED_LABEL, "").isdecimal():
         # `shoal stop` lasts only until the next deployment
         fields["Mode"] = {"Replicated": {"Replicas": int(spec.labels[STOPPED_LABEL][:MAX_DIGITS])}}
+    if not HTTPS_MAINTENANCE.is_set(spec.labels):
+        # a page that was switched off again leaves nothing to lose
+        fields.get("Labels", {}).pop(HTTPS_MAINTENANCE.label, None)
     for key in ("UpdateConfig", "RollbackConfig"):
         # the API shows a 0 where a file has left a setting out, and clients send that back
         fields[key] = {name: value for name, value in fields.get(key, {}).items() if value}

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
-from shoal.core.effects.addresses import address_effects, guard_effects
+from shoal.core.effects.addresses import address_effects, guard_effects, opened_databases
 from shoal.core.effects.by_hand import changed_settings
 from shoal.core.effects.ledger import ValueEvidence
 from shoal.core.effects.mounts import mount_effects
@@ -45,10 +45,13 @@ def compare(live: Release, wanted: Release, known: Circumstances) -> list[Effect
         *value_effects(live, wanted, known.values, is_way_back=is_way_back),
         *address_effects(live, wanted),
         *name_effects(live, wanted, known.network_of),
-        *guard_effects(live, wanted, known.by_hand),
+        *guard_effects(live, wanted),
         *mount_effects(live, wanted),
         *(_effect_on_changes_by_hand(name, changes) for name, changes in known.by_hand.items() if changes.lost),
     ]
+    if is_way_back:
+        # in a deployment, only the command knows which ports its files open on purpose
+        effects += [effect for *_, effect in opened_databases(live.specs.values(), wanted.specs.values())]
     return [replace(effect, evidence=(*effect.evidence, *known.evidence)) for effect in effects]
 
 
@@ -87,6 +90,8 @@ def _name_for_users(setting: str) -> str:
 
 
 def _effect_on_changes_by_hand(service: str, changes: ChangesByHand) -> Effect:
+    if changes.lost == ("Replicas",):
+        return Effect(service=service, text="drops a scaling by hand")
     return Effect(
         kind=Kind.CHANGE_BY_HAND_GOES,
         service=service,

@@ -9,27 +9,33 @@ from shoal.model.stacks.effects import Effect, Evidence, Kind
 _HARMFUL, _PLAIN = True, False
 _PAYLOADS = (Kind.SECRET_CHANGES, Kind.CONFIG_CHANGES)
 _CHANGED_VALUES = (Kind.VARIABLE_CHANGES, *_PAYLOADS)
+_VALUES_AND_PROGRAMS = (*_CHANGED_VALUES, Kind.OTHER_PROGRAM_ON_DATA)
 
 # The first row decides that has the effect's kind, and asks for no other evidence than the effect has.
 _TABLE: tuple[tuple[tuple[Kind, ...], set[Evidence], bool], ...] = (
-    ((Kind.FILES_ARE_DELETED,), set(), _HARMFUL),
-    ((Kind.LOGIN_GOES,), {Evidence.SET_BY_HAND}, _HARMFUL),
-    ((Kind.DATA_MOUNT_GOES,), {Evidence.SEEMS_RENAMED}, _HARMFUL),
-    ((Kind.LOGIN_GOES, Kind.PROTECTION_ENDS, Kind.CHANGE_BY_HAND_GOES, Kind.COMMITS_GO), set(), _HARMFUL),
-    ((Kind.ADDRESS_GOES, Kind.DATA_MOUNT_GOES), {Evidence.NAMED}, _PLAIN),
-    ((Kind.ADDRESS_GOES, Kind.DATA_MOUNT_GOES), set(), _HARMFUL),
+    ((Kind.FILES_ARE_DELETED, Kind.CHANGE_BY_HAND_GOES, Kind.COMMITS_GO), set(), _HARMFUL),
+    ((Kind.VARIABLE_IS_UNSET, Kind.IGNORED_OVERRIDE, Kind.COMPARISON_FAILS), set(), _HARMFUL),
+    # who can reach what
+    ((Kind.LOGIN_GOES, Kind.PROTECTION_ENDS, Kind.DATABASE_OPENS), set(), _HARMFUL),
+    ((Kind.ADDRESS_GOES, Kind.MAINTENANCE_ENDS), {Evidence.NAMED}, _PLAIN),
+    ((Kind.ADDRESS_GOES, Kind.MAINTENANCE_ENDS), {Evidence.WAY_BACK}, _PLAIN),
+    ((Kind.MAINTENANCE_ENDS,), {Evidence.SET_BY_HAND}, _HARMFUL),
+    ((Kind.ADDRESS_GOES,), set(), _HARMFUL),
     ((Kind.SHARED_NAME_GOES,), {Evidence.MENTIONED}, _HARMFUL),
-    ((Kind.OTHER_PROGRAM_ON_DATA,), {Evidence.WAY_BACK}, _HARMFUL),
+    # data
+    ((Kind.DATA_MOUNT_GOES,), {Evidence.NAMED}, _PLAIN),
+    ((Kind.DATA_MOUNT_GOES,), {Evidence.WAY_BACK, Evidence.UNDO_REMOVES_SERVICE}, _PLAIN),
+    ((Kind.DATA_MOUNT_GOES,), set(), _HARMFUL),
     ((Kind.OTHER_PROGRAM_ON_DATA,), {Evidence.EARLIER}, _HARMFUL),
-    # a secret or a config
-    ((Kind.SECRET_CHANGES,), {Evidence.WAY_BACK}, _HARMFUL),
+    # values
     ((Kind.SECRET_CHANGES,), {Evidence.EARLIER}, _HARMFUL),
-    (_PAYLOADS, {Evidence.SET_BY_HAND}, _HARMFUL),
+    ((Kind.CONFIG_CHANGES,), {Evidence.SET_BY_HAND}, _HARMFUL),
     (_PAYLOADS, {Evidence.OF_OTHER_STACK}, _HARMFUL),
-    # any value
     ((*_CHANGED_VALUES, Kind.VARIABLE_GOES), {Evidence.FROM_UNSET_VARIABLE}, _HARMFUL),
+    (_VALUES_AND_PROGRAMS, {Evidence.NEW_FROM_CI}, _PLAIN),
+    ((Kind.SECRET_CHANGES,), {Evidence.SET_BY_HAND}, _HARMFUL),
     (_CHANGED_VALUES, {Evidence.FROM_LOCAL_FILE, Evidence.WAY_BACK}, _HARMFUL),
-    ((*_CHANGED_VALUES, Kind.OTHER_PROGRAM_ON_DATA), {Evidence.FROM_LOCAL_FILE, Evidence.SET_ELSEWHERE}, _HARMFUL),
+    (_VALUES_AND_PROGRAMS, {Evidence.FROM_LOCAL_FILE, Evidence.SET_ELSEWHERE}, _HARMFUL),
     (_CHANGED_VALUES, {Evidence.FROM_ENVIRONMENT, Evidence.SET_ELSEWHERE, Evidence.EARLIER}, _HARMFUL),
     ((Kind.VARIABLE_GOES,), {Evidence.SET_HERE}, _PLAIN),
     ((Kind.VARIABLE_GOES,), {Evidence.FROM_LOCAL_FILE}, _HARMFUL),

@@ -7,12 +7,12 @@ and the live one was set elsewhere. A rollback to `old` makes the ledger forget 
 from __future__ import annotations
 
 import hmac
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from shoal.core.effects.release import FILES, VARIABLE, Release, ValueKey
 from shoal.model.base import replace
-from shoal.model.stacks.effects import Evidence, KnownValue, ValueLedger, ValueOrigins
+from shoal.model.stacks.effects import CI_SENDER, Evidence, KnownValue, ValueLedger, ValueOrigins
 
 DIGEST_BYTES = 8
 # together, they keep a ledger well below the size of a log entry
@@ -66,9 +66,17 @@ def as_deployed(ledger: ValueLedger, written: Release, origins: ValueOrigins, au
 
 
 def evidence_about_values(
-    ledger: ValueLedger, live: Release, wanted: Release, origins: ValueOrigins, last_sender: Sender
+    ledger: ValueLedger,
+    live: Release,
+    wanted: Release,
+    origins: ValueOrigins,
+    last_sender: Sender,
+    replaced: Collection[tuple[ValueKey, bytes]],
 ) -> dict[ValueKey, ValueEvidence]:
-    """Return what is known about each live value that changes."""
+    """Return what is known about each live value that changes.
+
+    `replaced`: the earlier data of secrets and configs. The ledger misses what came and went between two deployments.
+    """
     ledger, found = as_found(ledger, live, last_sender), {}
     for key, live_value in live.values.items():
         value = wanted.values.get(key)
@@ -77,8 +85,11 @@ def evidence_about_values(
         known = ledger.values.get(key.text, ())
         sender = Sender(known[-1].sender, known[-1].author) if known else last_sender
         evidence = [*_evidence_about_sender(sender, origins), *filter(None, [origins.by_key.get(key.text)])]
-        if value is not None and _digest(ledger, value) in (each.digest for each in known):
+        is_in_ledger = value is not None and _digest(ledger, value) in (each.digest for each in known)
+        if is_in_ledger or (Evidence.SET_BY_HAND in evidence and (key, value) in replaced):
             evidence.append(Evidence.EARLIER)
+        elif origins.sender == CI_SENDER:
+            evidence.append(Evidence.NEW_FROM_CI)
         found[key] = ValueEvidence(tuple(evidence), sender.author)
     return found
 

@@ -37,7 +37,9 @@ def mount_effects(live: Release, wanted: Release) -> Iterator[Effect]:
                 effect = _effect(name, target, mount.source, sources.get(name, {}))
                 if is_unnamed(mount) and name not in sources and image_name_of(spec) in new_images:
                     remedy = "to rename the service, first give that path a named volume and deploy"
-                    effect = replace(effect, evidence=(Evidence.SEEMS_RENAMED,), remedy=remedy)
+                    effect = replace(effect, remedy=remedy)
+                elif name not in sources and name not in live.data_kinds:
+                    effect = replace(effect, evidence=(Evidence.UNDO_REMOVES_SERVICE,))
                 yield effect
         if name in sources:
             for target in sorted(sources[name].keys() - _sources_by_target(spec).keys()):

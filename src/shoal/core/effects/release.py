@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from shoal.core.orchestrate.comparison import comparable_template
 from shoal.model.specs import ServiceSpec
+from shoal.model.volumes.kinds import VolumeKind
 
 VARIABLE, SECRET, CONFIG, FILES, PROGRAM = "variable", "secret", "config", "files", "program"
 
@@ -24,11 +25,12 @@ class ValueKey(NamedTuple):
 
 
 class Release(NamedTuple):
-    """`runs`: how often each job has been started."""
+    """`runs`: how often each job has been started. `data_kinds`: of the data on which an earlier image may do harm."""
 
     specs: Mapping[str, ServiceSpec] = {}
     values: Mapping[ValueKey, bytes] = {}
     runs: Mapping[str, int] = {}
+    data_kinds: Mapping[str, VolumeKind] = {}
 
 
 def values_in_spec(spec: ServiceSpec, *, has_data: bool) -> dict[ValueKey, bytes]:
@@ -43,6 +45,8 @@ def values_in_spec(spec: ServiceSpec, *, has_data: bool) -> dict[ValueKey, bytes
     if has_data:
         program = "\0".join((image_of(spec), *container.command, *container.args))
         values[ValueKey(PROGRAM, spec.name, "")] = program.encode(errors="replace")
+        # an earlier version's tag may have got another digest meanwhile
+        values[ValueKey(PROGRAM, spec.name, "tag")] = image_of(spec).partition("@")[0].encode(errors="replace")
     return values
 
 

@@ -1,4 +1,4 @@
-"""Finds the guards that a change removes from routes that stay reachable."""
+"""Finds the guards that a change adds to routes, or removes from those that stay reachable."""
 
 from __future__ import annotations
 
@@ -56,3 +56,16 @@ def ended_guards(before: Mapping[str, str], after: Mapping[str, str]) -> Iterato
                 break
     for name in sorted(old.borrowed - new.borrowed):
         yield EndedGuard(f"the middleware {name} of another service, which its routes no longer use")
+
+
+def present_guards(labels: Mapping[str, str]) -> set[str]:
+    """Return the labels of the guards that some route has."""
+    routing = routing_of(labels)
+    routes = routing.routes.values() if routing is not None else ()
+    return {guard.label for has_guard, guard in _GUARDS if any(map(has_guard, routes))}
+
+
+def begun_guards(before: Mapping[str, str], after: Mapping[str, str]) -> set[str]:
+    """Return the labels of the guards that a service gains, or one of its routes."""
+    of_routes = {guard.label for guard in ended_guards(after, before)} & present_guards(after)
+    return of_routes | (present_guards(after) - present_guards(before))

@@ -7,6 +7,7 @@ from ipaddress import ip_address
 
 from shoal.core.services.database_images import image_name_of
 from shoal.core.services.port_addresses import addresses_of
+from shoal.language.port_addresses import PortKey, port_key
 from shoal.model.findings import causes
 from shoal.model.objects import Service
 from shoal.model.specs import PortConfig, ServiceSpec
@@ -33,6 +34,10 @@ def database_at(spec: ServiceSpec, port: PortConfig) -> str:
     image = image_name_of(spec)
     # these have no port that is meant for the public, whatever its number
     return _DATABASES.get(port.target_port, image if image in _IMAGES else "")
+
+
+def key_of(port: PortConfig) -> PortKey:
+    return port_key(port.protocol, port.published_port, port.target_port)
 
 
 def port_text(port: PortConfig) -> str:

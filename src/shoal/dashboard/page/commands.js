@@ -39,11 +39,12 @@ export function changeList(changes) {
   return make("ul", { class: "changes" }, changes.map((change) => make("li", {}, change.replace(" -> ", " → "))));
 }
 
-function planEffects(plan, action, values) {
+function planEffects(plan, action, values, known) {
   const { service } = values;
   const named = (places) => ({ names: nameList(places.map((place) => `${service}.${place}`)) });
   const isJob = Object.values(swarm.services).some((each) => each.name === service && each.mode.endsWith("Job"));
   const effects = [
+    ...known,
     plan.replaced.length > 0 && text("planReplaces", named(plan.replaced)),
     plan.canaries > 0 && plan.canaries < plan.replaced.length && text("planCanaries", { n: plan.canaries }),
     plan.stopped.length > 0 && text("planStops", named(plan.stopped)),
@@ -57,7 +58,8 @@ function planEffects(plan, action, values) {
   return effects.length ? effects : [text("planNothing")];
 }
 
-async function isConfirmed(action, label, values, effects) {
+// Returns the losses that the person has seen and accepted, or null for a no.
+async function ask(action, label, values, effects) {
   const { hasPlan, isDestructive } = swarm.actions[action];
   const dialog = document.getElementById("question");
   const number = ++questions;
@@ -69,10 +71,14 @@ async function isConfirmed(action, label, values, effects) {
     copyable(commandText(action, values)),
     make("menu", {}, make("button", { value: "", autofocus: true }, text("cancel")),
       make("button", { value: "yes", class: isDestructive ? "primary danger" : "primary", disabled: !mayRun }, text("run")))));
+  let losses = [];
   show(hasPlan ? note(text("planning")) : effectList(effects), !hasPlan);
   if (hasPlan) {
     fetchJson(`/plans/${action}`, values).then(
-      (plan) => show([plan.changes.length > 0 && changeList(plan.changes), effectList(planEffects(plan, action, values))], true),
+      (plan) => {
+        losses = plan.losses;
+        show([plan.changes.length > 0 && changeList(plan.changes), effectList(planEffects(plan, action, values, effects))], true);
+      },
       // the command itself has the last word
       (error) => show(make("p", { class: "refusal" }, error.isLacking ? text("planLacking") : text("planRefused", { reason: error.message })), true),
     );
@@ -80,7 +86,7 @@ async function isConfirmed(action, label, values, effects) {
   dialog.returnValue = "";
   dialog.showModal();
   await new Promise((resolve) => { dialog.addEventListener("close", resolve, { once: true }); });
-  return dialog.returnValue === "yes";
+  return dialog.returnValue === "yes" ? losses : null;
 }
 
 function drawOutcomes() {
@@ -95,11 +101,13 @@ function dismiss(outcome) {
 }
 
 async function run(action, label, values, effects) {
-  if (swarm.actions[action].asks && !(await isConfirmed(action, label, values, effects))) return;
+  const losses = swarm.actions[action].asks ? await ask(action, label, values, effects) : [];
+  if (losses === null) return;
   const outcome = { key: performance.now(), command: commandText(action, values), state: "running" };
   outcomes = [...outcomes, outcome].slice(-OUTCOMES_SHOWN);
   drawOutcomes();
-  const done = await fetchJson(`/commands/${action}`, values).catch((error) => ({ output: error.message, failed: true }));
+  const done = await fetchJson(`/commands/${action}`, { ...values, accepted: losses.join("\n") })
+    .catch((error) => ({ output: error.message, failed: true }));
   Object.assign(outcome, { output: done.output, state: done.failed ? "failed" : "done" });
   // a failure is shown even if others have taken its place
   if (done.failed && !outcomes.includes(outcome)) outcomes.push(outcome);

@@ -20,7 +20,6 @@ from shoal.core.effects.ledger import (
 )
 from shoal.core.effects.release import CONFIG, FILES, SECRET, Release, ValueKey, values_in_spec
 from shoal.core.effects.shared_names import SharedNetwork, name_effects
-from shoal.core.effects.wording import warning_text
 from shoal.core.losses.live import changed_by_hand, live_release
 from shoal.core.networks.kinds import is_overlay
 from shoal.core.services.kinds import is_meant_to_end
@@ -42,7 +41,8 @@ def effects_of_deployment(
 ) -> list[Effect]:
     """`outsiders`: the services of other stacks that get new data of a secret or config."""
     live, wanted = _stack_release(before, stack, outsiders), _stack_release(after, stack, outsiders)
-    values = evidence_about_values(_ledger(before, stack), live, wanted, origins, _last_sender(before, stack))
+    replaced = {each for spec in live.specs.values() for each in _replaced_data(before, spec)}
+    values = evidence_about_values(_ledger(before, stack), live, wanted, origins, _last_sender(before, stack), replaced)
     foreign = {key: ValueEvidence((Evidence.OF_OTHER_STACK,)) for key in values if _is_foreign(before, key, stack)}
     by_hand = changed_by_hand(before, _updates(live, wanted))
     return compare(live, wanted, Circumstances(values | foreign, by_hand, network_of=partial(_network, after)))
@@ -55,8 +55,8 @@ def effects_of_way_back(before: View, after: View, stack: str, *, is_of_hotfixes
     return compare(live, wanted, Circumstances(values, by_hand, (Evidence.WAY_BACK,), partial(_network, after)))
 
 
-def warnings_of_effects(view: View, service: Service, changed: Service, evidence: tuple[str, ...] = ()) -> list[str]:
-    """Return the harmful effects of a write to one service, for a client that has seen no plan."""
+def losses_of_write(view: View, service: Service, changed: Service, evidence: tuple[str, ...] = ()) -> list[Effect]:
+    """Return the harmful effects of a write to one service."""
     live, wanted = _release(view, [service]), _release(view, [changed])
     earlier = {
         key: ValueEvidence((Evidence.EARLIER,))
@@ -64,7 +64,7 @@ def warnings_of_effects(view: View, service: Service, changed: Service, evidence
         if wanted.values.get(key) == data
     }
     known = Circumstances(earlier, evidence=evidence, network_of=partial(_network, view))
-    return [warning_text(effect) for effect in harmful(compare(live, wanted, known))]
+    return harmful(compare(live, wanted, known))
 
 
 def effects_of_removal(after: View, removed: Collection[Service]) -> list[Effect]:
@@ -146,15 +146,16 @@ def _stack_release(view: View, stack: str, outsiders: Collection[str] = ()) -> R
 
 
 def _release(view: View, services: Iterable[Service]) -> Release:
-    specs, values, runs = {}, dict[ValueKey, bytes](), {}
+    specs, values, runs, data_kinds = {}, dict[ValueKey, bytes](), {}, {}
     for service in services:
         spec = specs[service.spec.name] = service.spec
-        has_data = kind_that_holds_back(view, service) is not None and not is_meant_to_end(service)
-        values |= values_in_spec(spec, has_data=has_data)
+        if not is_meant_to_end(service) and (kind := kind_that_holds_back(view, service)) is not None:
+            data_kinds[spec.name] = kind
+        values |= values_in_spec(spec, has_data=spec.name in data_kinds)
         values.update(_mounted_values(view, spec))
         if service.job_status is not None:
             runs[spec.name] = service.job_status.iteration
-    return Release(specs, values, runs)
+    return Release(specs, values, runs, data_kinds)
 
 
 def _mounted_values(view: View, spec: ServiceSpec) -> Iterator[tuple[ValueKey, bytes]]:

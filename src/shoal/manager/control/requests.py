@@ -29,6 +29,7 @@ from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.networks.encryption import check_setting
 from shoal.core.networks.keys import order_rotation
 from shoal.core.one_off import next_release_spec, one_off_spec, origin_in_stack
+from shoal.core.routes.guards_by_hand import check_keeps_guards
 from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
 from shoal.core.validation.node import prepare_node
@@ -248,6 +249,8 @@ class Control:
                 changed, notices = with_outage_notice(view, service, changed)
                 warnings += notices
             is_from_file = is_deployment(update.spec, update.is_run)
+            if is_from_file and not is_deployed:
+                check_keeps_guards(service.spec, changed.spec)
             warnings += kept_image_warnings(view, service, changed, is_from_file=is_from_file)
             if not update.is_run and not (is_deployed and has_shown_effects(view, service.spec)):
                 warnings += warnings_of_harm(view, service, changed, *evidence_about(update.spec))

@@ -16,6 +16,7 @@ from shoal.core.data.volumes.shared.second_writer_risk import ended_lease, furth
 from shoal.core.deployments.deployed_services import after_deployment, after_other_change, of_new_service
 from shoal.core.deployments.rollback_reach import next_passed_over_version
 from shoal.core.deployments.safe_updates import is_always_guarded, safe_defaults, with_open_keys
+from shoal.core.effects.wording import warning_text
 from shoal.core.images.auto_update import check_following
 from shoal.core.images.pins import pins_of, with_pins
 from shoal.core.images.shared import file_images, is_built
@@ -30,6 +31,7 @@ from shoal.core.orchestrate.phase import (
 from shoal.core.orchestrate.ports.route_ports import with_port_on_trial
 from shoal.core.orchestrate.rollout_requests import CurrentRelease, as_rollback, promotion
 from shoal.core.routes.admission import with_route_labels, without_withdrawn_routes
+from shoal.core.routes.guards_by_hand import with_marked_guards, with_present_maintenance
 from shoal.core.routes.settings import settings_of
 from shoal.core.scaling.policy import check_scaling
 from shoal.core.scaling.specs import as_stored, first_scaling, next_scaling
@@ -46,7 +48,7 @@ from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.service import check_replicas, prepare_service
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT, STEP_LABEL
-from shoal.manager.control.effects import warnings_of_effects
+from shoal.manager.control.effects import losses_of_write
 from shoal.manager.control.renewals import (
     is_deployment,
     is_undone_build,
@@ -83,7 +85,7 @@ from shoal.model.base import Struct, replace
 from shoal.model.objects import JobStatus, Network, Node, Revision, Service
 from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import NetworkAttachmentConfig, ServiceMode, ServiceSpec
-from shoal.model.stacks.effects import Evidence
+from shoal.model.stacks.effects import Effect, Evidence, Kind
 from shoal.store.apply import KEPT_REVISIONS
 from shoal.store.view import View
 
@@ -153,10 +155,14 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     auth = update.registry_auth or auth_to_keep(_auth_source(view, service, update.registry_auth_from), update.spec)
     requested = with_kept_protection(view, service, as_written(update.spec))
     is_deployed = is_deployment(update.spec, update.is_run)
+    if is_deployed:
+        requested = with_present_maintenance(service.spec, requested)
     keeps_image = is_deployed and is_undone_build(view, service, update.spec)
     if keeps_image:
         requested = with_image_of(requested, service.spec)
     spec = _prepare(view, with_kept_images(view, requested, auth, service.spec))
+    if not is_deployed:
+        spec = with_marked_guards(service.spec, spec)
     if spec.name != service.spec.name:
         raise Unimplemented("renaming services is not supported")
     if mode_word(spec.mode) != mode_word(service.spec.mode):
@@ -317,7 +323,12 @@ def warnings_of_update(view: View, service: Service, changed: Service, *, is_dep
 
 def warnings_of_harm(view: View, service: Service, changed: Service, *evidence: Evidence) -> list[str]:
     """Return what a plan would have shown as harmful, for a client that has asked for none."""
-    return [*ended_protections(view, service, changed), *warnings_of_effects(view, service, changed, evidence)]
+    return [warning_text(effect) for effect in losses_of_change(view, service, changed, *evidence)]
+
+
+def losses_of_change(view: View, service: Service, changed: Service, *evidence: Evidence) -> list[Effect]:
+    protections = [Effect(kind=Kind.PROTECTION_ENDS, text=text) for text in ended_protections(view, service, changed)]
+    return [*protections, *losses_of_write(view, service, changed, evidence)]
 
 
 def evidence_about(spec: ServiceSpec) -> tuple[Evidence, ...]:

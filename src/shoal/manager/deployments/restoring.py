@@ -17,6 +17,7 @@ from shoal.core.images.pins import pins_of
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.orchestrate.phase import is_rollback, stored_rollout, storing
 from shoal.core.routes.admission import without_withdrawn_routes
+from shoal.core.routes.guards_by_hand import with_present_maintenance
 from shoal.core.scaling.specs import first_scaling
 from shoal.core.services.defaults import is_job
 from shoal.core.services.scheduled_runs import has_scheduled_runs, leaves_run_alone, without_run
@@ -29,7 +30,6 @@ from shoal.manager.control.renewals import withdrawal, withdrawn_pull
 from shoal.manager.control.service_payloads import versions_of
 from shoal.manager.control.service_plans import (
     check_restorable,
-    ended_protections,
     mode_word,
     start_rollback,
     with_spec,
@@ -249,14 +249,14 @@ def _undo(
         raise InvalidArgument("it was created again in another mode: remove it first")
     deployed = service.deployed if change.deployed is None else with_kept_guard(change.deployed, service.deployed)
     declared_as_before = replace(service, deployed=deployed)
+    spec = with_present_maintenance(service.spec, spec)
     changed = replace(
         start_rollback(view, declared_as_before, spec, "rollback of its stack", now_ns),
         endpoint=_without_released_ports(service, spec),
         payloads_due_ns=0,
         manual_change=None,
     )
-    warnings = tuple(ended_protections(view, service, changed))
-    return RollbackStep(name=name, outcome="restored", id=service.id, warnings=warnings), changed
+    return RollbackStep(name=name, outcome="restored", id=service.id), changed
 
 
 def _without_released_ports(service: Service, spec: ServiceSpec) -> Endpoint:

@@ -21,6 +21,7 @@ from shoal.core.services.kinds import as_observed, has_clients
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.effects import effects_of_way_back
+from shoal.manager.control.service_plans import ended_protections
 from shoal.manager.deployments.requests import new_record
 from shoal.manager.deployments.restoring import Restoring, RollbackStep
 from shoal.model.base import Spec, replace
@@ -28,7 +29,7 @@ from shoal.model.deployments import DeploymentPhase, DeploymentState, StackDeplo
 from shoal.model.objects import Secret
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import ServiceKind
-from shoal.model.stacks.effects import Effect
+from shoal.model.stacks.effects import Effect, Kind
 from shoal.store.store import Planned
 from shoal.store.view import View
 
@@ -110,9 +111,17 @@ def plan_rollback(
         is_of_hotfixes=target.is_of_hotfixes,
         after=last.number,
         release=release,
-        effects=tuple(effects),
+        effects=(*effects, *_ended_protections(view, restoring)),
     )
     return Planned(actions, _with_origin(plan, by_number.get(release, restored), now_ns))
+
+
+def _ended_protections(view: View, restoring: Restoring) -> Iterator[Effect]:
+    for step in restoring.steps:
+        service, restored = view.service_named(step.name), restoring.view.service_named(step.name)
+        if step.outcome == "restored" and service is not None and restored is not None:
+            for text in ended_protections(view, service, restored):
+                yield Effect(kind=Kind.PROTECTION_ENDS, text=text)
 
 
 def _lost_images(view: View, restoring: Restoring) -> Iterator[str]:

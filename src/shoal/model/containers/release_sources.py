@@ -60,6 +60,8 @@ class ReleaseSources(Spec):
     variables_at_default: tuple[str, ...] = ()
     # those that the files asked for in some place, and didn't get there
     variables_without_value: tuple[str, ...] = ()
+    # those that had neither a value nor a default, and left a blank in the release
+    blank_variables: tuple[str, ...] = ()
     # unused, but stored releases have it
     template_variables: tuple[str, ...] = ()
     # those whose value came from an env file, and not from the environment

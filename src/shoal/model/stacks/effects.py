@@ -9,16 +9,22 @@ from enum import StrEnum
 
 from shoal.model.base import Spec, Struct
 
+# each job has a new clone, so all count as one sender
+CI_SENDER = "ci"
+
 
 class Kind(StrEnum):
     # what no row of the table of harm is about, such as a new image or a new address
     OTHER = "other"
+    # of a route; a published port only gets a line
     ADDRESS_GOES = "address-goes"
+    DATABASE_OPENS = "database-opens"
     # on a network that services of other stacks are on
     SHARED_NAME_GOES = "shared-name-goes"
     LOGIN_GOES = "login-goes"
-    # an allow list, a maintenance page, a backup or a lease
+    # an allow list, a backup or a lease
     PROTECTION_ENDS = "protection-ends"
+    MAINTENANCE_ENDS = "maintenance-ends"
     DATA_MOUNT_GOES = "data-mount-goes"
     # a service with data gets another image or command
     OTHER_PROGRAM_ON_DATA = "other-program-on-data"
@@ -26,6 +32,10 @@ class Kind(StrEnum):
     VARIABLE_CHANGES = "variable-changes"
     # it is removed or becomes blank
     VARIABLE_GOES = "variable-goes"
+    # the files use one that has neither a value nor a default
+    VARIABLE_IS_UNSET = "variable-is-unset"
+    IGNORED_OVERRIDE = "ignored-override"
+    COMPARISON_FAILS = "comparison-fails"
     SECRET_CHANGES = "secret-changes"  # noqa: S105
     CONFIG_CHANGES = "config-changes"
     CHANGE_BY_HAND_GOES = "change-by-hand-goes"
@@ -47,13 +57,15 @@ class Evidence(StrEnum):
     OF_OTHER_STACK = "of-other-stack"
     # the stack has had the new value before
     EARLIER = "earlier"
+    # it has never had it, and a job of CI brings it
+    NEW_FROM_CI = "new-from-ci"
     # about the command: it is a rollback, or it names the setting that it changes
     WAY_BACK = "way-back"
     NAMED = "named"
     # the settings of another stack's service contain the name that goes
     MENTIONED = "mentioned"
-    # a new service has the image of the one whose anonymous volume is left behind
-    SEEMS_RENAMED = "seems-renamed"
+    # the whole service goes, and the kinds of its volumes wouldn't keep an automatic undo from that
+    UNDO_REMOVES_SERVICE = "undo-removes-service"
     # guesses about a lacking input
     SEEMS_GENERATED = "seems-generated"
     MAY_BE_MEANT = "may-be-meant"

@@ -48,7 +48,9 @@ class Consent:
         return refusal_lines(losses) if is_refused else []
 
     def obtain(self, effects: Sequence[Effect], question: str, if_not: str) -> None:
-        """Warn of the harmful effects that are new. Raises InvalidArgument with `if_not` if a person says no."""
+        """Warn of the harmful effects that are new. Raises InvalidArgument with `if_not` if there is no consent."""
+        if refusals := self.refusals(effects):
+            raise InvalidArgument("\n".join([f"{if_not}:", *refusals]))
         new = [effect for effect in harmful(effects) if effect not in self._accepted]
         print_warnings(new, is_decided=not self.asks)
         if new and self.asks and not says_yes(question):

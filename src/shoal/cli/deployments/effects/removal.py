@@ -16,8 +16,8 @@ from shoal.model.stacks.effects import RemovalPlan
 NOTHING_REMOVED = "nothing was removed"
 
 
-def check_removal(client: Client, ids: Mapping[str, Sequence[str]], *, is_confirmed: bool = False) -> None:
-    """Raise ShoalError if any of these objects, given by kind, can't go, or if a person doesn't accept the harm."""
+def check_removal(client: Client, ids: Mapping[str, Sequence[str]], *, accepts_losses: bool) -> None:
+    """Raise ShoalError if any of these objects, given by kind, can't go, or if nobody accepts the harm."""
     try:
         answer = client.post("/shoal/removals/plan", {f"{kind.capitalize()}s": each for kind, each in ids.items()})
     except UnknownRequest:
@@ -26,7 +26,7 @@ def check_removal(client: Client, ids: Mapping[str, Sequence[str]], *, is_confir
     plan = msgspec.convert(answer, RemovalPlan)
     if plan.obstacles:
         fail_with([*plan.obstacles, NOTHING_REMOVED])
-    Consent(is_given=is_confirmed).obtain(plan.effects, "Remove anyway?", NOTHING_REMOVED)
+    Consent(is_given=accepts_losses).obtain(plan.effects, "Remove anyway?", NOTHING_REMOVED)
 
 
 def remove_in_order(client: Client, services: Mapping[str, Json], remove: Callable[[str], bool]) -> None:

@@ -84,6 +84,14 @@ def _repository(folder: Path) -> str:
     return f"{first_commit}:{prefix}" if first_commit and is_shallow == "false" else ""
 
 
+def unanswered_commands(folder: Path) -> list[str]:
+    """Return the commands of git that have hung in the checkout around a resolved folder, or in one below it."""
+    in_checkout = (
+        each for top, each in _unanswered_commands if folder.is_relative_to(top) or top.is_relative_to(folder)
+    )
+    return sorted(set(in_checkout))
+
+
 def ask_git(folder: Path, *words: str, ignores_line_ends: bool = False) -> str | None:
     """Return what git prints in a resolved folder; None if it fails, hangs, or isn't installed.
 

@@ -21,6 +21,7 @@ from shoal.cli.stacks.losses.git_files import project_path
 from shoal.compose.loading.project import Project
 from shoal.core.losses.commits import MAX_ANCESTORS, History, short_id
 from shoal.model.deployments import LiveRelease
+from shoal.model.stacks.effects import CI_SENDER
 
 _RAW = ("--raw", "-z", "--no-abbrev", "--no-renames")
 _RAW_LOG = ("log", *_RAW, "--format=", "--no-relative", "--no-show-signature")
@@ -172,7 +173,7 @@ def checkout_id(project: Project) -> str:
 def sender_id(project: Project) -> str:
     """Return what all deployments of one clone, of one folder without git, or of CI's changing clones have."""
     if os.environ.get("CI"):
-        return "ci"
+        return CI_SENDER
     return checkout_id(project) or _id_on_this_machine(str(resolved(project.directory)))
 
 

@@ -1,19 +1,16 @@
-"""Runs the comparison so that no fault of it can stop a deployment, which may be an urgent fix."""
+"""Runs the comparison. A fault of it is a harmful effect, so that an urgent fix can still be deployed with consent."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-import click
-
 from shoal.cli.stacks.losses.comparison import ReleaseComparison
 from shoal.core.losses.listings import FileChanges
-from shoal.lib.safe_text import printable_line
 from shoal.model.base import replace
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease
-from shoal.model.stacks.effects import Effect, ValueOrigins
+from shoal.model.stacks.effects import Effect, Kind, ValueOrigins
 
 
 class ComparisonOutcome(NamedTuple):
@@ -41,9 +38,12 @@ def compare_release(
     except Exception as error:
         # the texts of other errors may quote a value
         reason = str(error) if isinstance(error, OSError) else type(error).__name__
-        warning = f"this checkout can't be compared with the live release ({reason}), so a loss may go unnoticed"
-        click.echo(printable_line(f"warning: {warning}"), err=True)
-        return ComparisonOutcome(live.sources and _without_checkout(live.sources))
+        return ComparisonOutcome(live.sources and _without_checkout(live.sources), losses=[failed_comparison(reason)])
+
+
+def failed_comparison(reason: str) -> Effect:
+    text = f"this checkout can't be compared with the live release ({reason}), so a loss may go unnoticed"
+    return Effect(kind=Kind.COMPARISON_FAILS, text=text)
 
 
 def _without_checkout(sources: ReleaseSources) -> ReleaseSources:

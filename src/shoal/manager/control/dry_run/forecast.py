@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from shoal.core.effects.wording import warning_text
 from shoal.core.orchestrate import global_, replicated
 from shoal.core.orchestrate.rollout_requests import present_tasks
 from shoal.core.orchestrate.slots import is_dirty
@@ -21,9 +22,9 @@ from shoal.manager.control.service_plans import (
     ROLLBACK_PREVIOUS,
     ServiceUpdate,
     ended_protections,
+    losses_of_change,
     rolled_back_to,
     updated_service,
-    warnings_of_harm,
 )
 from shoal.model.actions import Create, PatchTask, Remove, Replace
 from shoal.model.base import Struct, replace
@@ -54,6 +55,8 @@ class ServiceForecast(Struct):
     is_run: bool = False
     new_data: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    # of a rollback
+    losses: tuple[Effect, ...] = ()
 
 
 class Forecast(Struct):
@@ -145,8 +148,8 @@ def forecast_rollback(view: View, service: Service, spec_version: int | None, no
     else:
         changed = rolled_back_to(stage.view, service, spec_version, now_ns)
     stage.apply([Replace(object=changed)])
-    warnings = warnings_of_harm(view, service, changed, Evidence.WAY_BACK)
-    return _forecast(stage.view, service, changed, now_ns, tuple(warnings))
+    losses = tuple(losses_of_change(view, service, changed, Evidence.WAY_BACK))
+    return replace(_forecast(stage.view, service, changed, now_ns, tuple(map(warning_text, losses))), losses=losses)
 
 
 def _forecast(view: View, before: Service, after: Service, now_ns: int, warnings: tuple[str, ...]) -> ServiceForecast:

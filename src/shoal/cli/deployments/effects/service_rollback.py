@@ -1,0 +1,22 @@
+"""What `shoal service rollback` does before it writes."""
+
+from __future__ import annotations
+
+import msgspec
+
+from shoal.cli.deployments.effects.consent import Consent
+from shoal.client.connection import Client, UnknownRequest
+from shoal.model.stacks.effects import Effect
+
+
+def check_rollback(client: Client, service: str, revision: int | None, *, accepts_losses: bool) -> None:
+    """Raise ShoalError unless the harm is accepted. The answer to the write warns of it in any case."""
+    if accepts_losses:
+        return
+    try:
+        forecast = client.get(f"/shoal/services/{service}/rollback", {"to": revision})
+    except UnknownRequest:
+        # Docker
+        return
+    losses = msgspec.convert(forecast.get("Losses", ()), list[Effect])
+    Consent(is_given=False).obtain(losses, "Roll back anyway?", "nothing was rolled back")
