@@ -98,14 +98,7 @@ def list_services(name: str | None, filter: tuple[str, ...], format: str | None,
 @flag("--volumes", text="Also remove their volumes with all data, on all nodes, and their stored variables", short="-v")
 @flag("--wait", text="Wait until their tasks have gone")
 @click.argument("names", metavar="STACK", nargs=-1)
-def remove(
-    names: tuple[str, ...],
-    detach: bool | None,
-    wait: bool | None,
-    volumes: bool | None,
-    force: bool | None,
-    accept_losses: bool | None,
-) -> None:
+def remove(names: tuple[str, ...], volumes: bool | None, force: bool | None, **given: bool | None) -> None:
     """Remove services, secrets, configs and networks of stacks, unless any of them can't go."""
     from shoal.cli.deployments.effects.removal import check_removal, remove_in_order
     from shoal.cli.services.stop_order import await_removed
@@ -120,7 +113,7 @@ def remove(
     # one stack may use what another has
     found = {kind: dict(sorted(pair for each in stacks.values() for pair in each[kind].items())) for kind in KINDS}
     ids = {kind: [id_of(kind, item) for item in found[kind].values()] for kind in KINDS}
-    check_removal(client, ids, accepts_losses=bool(accept_losses))
+    check_removal(client, ids, accepts_losses=bool(given["accept_losses"]))
     with_variables = [name for name in names if stored_variables(name, with_values=False) is not None]
     doomed, doomed_variables = (
         _confirmed_data(client, names, with_variables, force=bool(force)) if volumes else ({}, [])
@@ -148,7 +141,7 @@ def remove(
         # Docker keeps no history
         with suppress(RemoteError):
             client.delete(f"/shoal/stacks/{name}/deployments")
-        if wait or detach is False or name in doomed:
+        if given["wait"] or given["detach"] is False or name in doomed:
             await_removed(client, {id_of("service", item) for item in own["service"].values()})
         if name in doomed:
             for each in client.delete(f"/shoal/stacks/{name}/volumes", {"volume": tuple(doomed[name])}):

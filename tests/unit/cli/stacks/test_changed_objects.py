@@ -80,7 +80,9 @@ def volumes(swarm, monkeypatch):
 def run(swarm, verb, **changes):
     service = {"image": "good", "networks": ["it"], "volumes": ["it:/data"], "secrets": ["it"], "configs": ["it"]}
     sections = {f"{kind}s": {"it": fields | changes.get(kind, {})} for kind, fields in BASE.items()}
-    done = swarm.stack(verb, json.dumps({"services": {"db": service}, **sections}), "--resolve-image", "never")
+    done = swarm.stack(
+        verb, json.dumps({"services": {"db": service}, **sections}), "--resolve-image", "never", "--accept-losses"
+    )
     swarm.pass_seconds(60)
     return done.code, done.out + done.err
 

@@ -76,7 +76,7 @@ def test_a_service_of_an_inactive_profile_is_no_orphan(swarm, write):
     write({"compose.yaml": text + "  c: {image: good}", ".env": "COMPOSE_REMOVE_ORPHANS=true"})
     deploy(swarm, "--profile", "tools")
     write({"compose.yaml": text})
-    done = deploy(swarm, "--prune=false")
+    done = deploy(swarm, "--prune=false", "--accept-losses")
     assert "Removing" not in done.out
     assert "left as they are: shop_c; --prune removes" in done.err
     deploy(swarm)
@@ -90,7 +90,7 @@ def test_a_port_is_announced_once_when_it_becomes_public(swarm, write, monkeypat
     assert ("Publishing port 80 of shop_web" in done.out, done.err) == (True, "")
     write({"compose.yaml": web(ports=["80:80", "15432:5432"])})
     assert "+ publishes port 15432 of shop_web" in deploy(swarm, "--dry-run").out
-    assert "port 15432 makes PostgreSQL public" in deploy(swarm).err
+    assert "port 15432 of shop_web makes PostgreSQL public" in deploy(swarm, "--accept-losses").err
     assert "Publishing" not in deploy(swarm).out
 
 

@@ -111,7 +111,7 @@ def test_code_config_and_secret_are_one_revision(swarm):
     deploy(swarm, file("next", "2"), "--wait")
     id_ = swarm.id_of("shop_web")
     assert len(swarm.view.revisions_of(id_)) == 2
-    assert swarm.shoal("service", "rollback", "shop_web").code == 0
+    assert swarm.shoal("service", "rollback", "--accept-losses", "shop_web").code == 0
     assert pairs(swarm, swarm.running(id_)) == {("good", b"1")}
 
 

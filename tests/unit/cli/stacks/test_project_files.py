@@ -34,10 +34,10 @@ class Project:
             (self.swarm.directory / name).parent.mkdir(parents=True, exist_ok=True)
             (self.swarm.directory / name).write_text(text)
 
-    def deploy(self, choices=None, mount="./app:/srv", verb="deploy"):
+    def deploy(self, choices=None, mount="./app:/srv", verb="deploy", flags=()):
         text = json.dumps({"services": {"web": {"image": "good", "volumes": [mount]}}, "x-shoal-files": choices or {}})
         self.disks.uploads.clear()
-        done = self.swarm.stack(verb, text, "--resolve-image", "never")
+        done = self.swarm.stack(verb, text, "--resolve-image", "never", *flags)
         self.swarm.pass_seconds(20)
         for upload in self.disks.uploads.values():
             filling = Filling(target="/srv", files=upload.files, image_id="", created_at_ns=self.swarm.now_ns)
@@ -232,7 +232,7 @@ def test_a_path_inside_a_folder_stays_and_one_around_it_gets_a_warning(project):
     project.deploy(mount="./app/keys:/srv")
     (folder,) = _sources(project)
     project.disks.paths["n1"].add(f"{folder}/a")
-    project.deploy(mount="./app/keys/a:/a:ro")
+    project.deploy(mount="./app/keys/a:/a:ro", flags=["--accept-losses"])
     assert _sources(project) == [f"{folder}/a"]
     assert "has written to ./app/keys" in project.deploy(mount="./app:/srv:ro").err
 

@@ -107,10 +107,10 @@ def test_no_change_starts_or_ends_a_run_and_the_next_run_has_it(swarm, mode, exi
         "a constraint": lambda: job.update("--constraint-add", "node.id==none"),
         "a time that has passed": lambda: job.update("--cron-schedule", "0 1 * * *", "--cron-missed", "once"),
         "a new node": lambda: swarm.add_node("n4", 4),
-        "switching it off": lambda: job.deploy("2", labels=CRON | {"swarm.cronjob.enable": "false"}),
+        "switching it off": lambda: job.deploy("2", "--accept-losses", labels=CRON | {"swarm.cronjob.enable": "false"}),
         "a deployment while it is off": job.deploy_like_docker,
         "removing the schedule": lambda: job.update("--cron-schedule", "none"),
-        "switching it on": lambda: job.deploy("3"),
+        "switching it on": lambda: job.deploy("3", "--accept-losses"),
     }
     for name, change in changes.items():
         change()

@@ -14,6 +14,7 @@ from shoal.model.objects import TaskStatus
 from shoal.model.relay import PathsFound
 from shoal.model.states import Availability, NodeState, TaskState
 
+ACCEPT = ("--accept-losses",)
 DB = "db: {image: good, volumes: ['/srv/db:/data']}"
 
 
@@ -70,8 +71,8 @@ def file(*services):
     return "services:\n" + "".join(f"  {each}\n" for each in services) + "volumes: {v: }\n"
 
 
-def deploy(swarm, *services):
-    done = swarm.stack("deploy", file(*services), "--resolve-image", "never")
+def deploy(swarm, *services, flags=()):
+    done = swarm.stack("deploy", file(*services), "--resolve-image", "never", *flags)
     swarm.pass_seconds(60)
     return done
 
@@ -112,7 +113,7 @@ def test_a_folder_is_not_created_again_while_its_node_is_away(swarm, disks, away
         assert "the data is on node n1" in swarm.running(swarm.id_of("shop_db"))[0].data_notice
         return
     assert "its data is on node n1" in deploy(swarm, DB.replace("good", "next")).err
-    assert swarm.shoal("service", "rollback", "--detach", "shop_db").code == 0
+    assert swarm.shoal("service", "rollback", "--detach", *ACCEPT, "shop_db").code == 0
     swarm.pass_seconds(60)
     swarm.shoal("service", "rm", "shop_db")
     deploy(swarm, DB)
@@ -129,7 +130,7 @@ def test_a_service_that_was_let_go_stays_with_its_newer_data(swarm, disks):
     swarm.shoal("service", "update", "--detach", "--no-resolve-image", "--stateful=false", "shop_db")
     swarm.pass_seconds(60)
     swarm.set_availability("n1", Availability.ACTIVE)
-    deploy(swarm, DB.replace("good", "next"))
+    deploy(swarm, DB.replace("good", "next"), flags=ACCEPT)
     assert nodes(swarm, "db") == ["n2"]
     assert swarm.service(swarm.id_of("shop_db")).spec.labels["shoal.home"] == "n2"
 
@@ -349,12 +350,12 @@ def test_a_folder_for_each_slot_is_created_by_the_slots_node(swarm, disks):
     assert (len(nodes(swarm, "db")), "folder" in swarm.stack("plan", file(service)).out) == (2, False)
 
 
-def deploy_from(swarm, checkout, stack="shop", folders=("./db:/data", "./db/wal:/wal:ro")):
+def deploy_from(swarm, checkout, stack="shop", folders=("./db:/data", "./db/wal:/wal:ro"), flags=()):
     """Return the outcome, and the paths that the service gets."""
     path = swarm.directory / checkout / "compose.yaml"
     path.parent.mkdir(exist_ok=True)
     path.write_text(file(f"db: {{image: good, volumes: {list(folders)}}}"))
-    done = swarm.shoal("stack", "deploy", "-c", str(path), "--resolve-image", "never", stack)
+    done = swarm.shoal("stack", "deploy", "-c", str(path), "--resolve-image", "never", *flags, stack)
     assert done.code == 0, done.err
     swarm.pass_seconds(60)
     mounts = mounts_of(swarm.service(swarm.id_of(f"{stack}_db")).spec, "bind")
@@ -380,7 +381,7 @@ def test_a_second_stack_gets_its_own_folder_and_a_changed_folder_is_named(swarm,
     done, paths = deploy_from(swarm, "ann", "staging")
     assert paths == deploy_from(swarm, "bob", "staging")[1] == ["ann/db-staging", "ann/db-staging/wal"]
     assert "has the data of another stack" in done.err
-    done, _ = deploy_from(swarm, "ann", folders=["./other:/data"])
+    done, _ = deploy_from(swarm, "ann", folders=["./other:/data"], flags=ACCEPT)
     assert "ann/db; the files are kept, but not copied" in done.err
 
 
@@ -407,8 +408,8 @@ def test_a_service_with_the_volumes_of_two_others_decides_their_node(swarm, disk
 )
 def test_a_rollback_names_the_data_that_it_puts_back_into_use(swarm, disks, words):
     deploy(swarm, "db: {image: good, volumes: ['v:/data']}")
-    deploy(swarm, DB)
-    done = swarm.shoal(*words)
+    deploy(swarm, DB, flags=ACCEPT)
+    done = swarm.shoal(*words, *ACCEPT)
     assert "returns to volume shop_v on node n1" in done.out + done.err
 
 
@@ -427,7 +428,7 @@ def test_a_personal_folder_keeps_its_first_path(swarm, disks, monkeypatch, start
             monkeypatch.setenv(variable, str(swarm.directory / user))
         assert deploy_from(swarm, user, folders=[f"{start}/db:/data"])[1] == ["ann/db"]
     monkeypatch.setenv("CHOSEN", f"{swarm.directory}/bob")
-    assert deploy_from(swarm, "bob", folders=["${CHOSEN}/db:/data"])[1] == ["bob/db"]
+    assert deploy_from(swarm, "bob", folders=["${CHOSEN}/db:/data"], flags=ACCEPT)[1] == ["bob/db"]
 
 
 @pytest.mark.parametrize("mount", ["'/srv/${STAGE}db:/data'", "{type: bind, source: '${STAGE}/srv/db', target: /data}"])
@@ -435,7 +436,7 @@ def test_an_unset_variable_gives_no_new_folder(swarm, disks, mount):
     service = f"db: {{image: good, volumes: [{mount}]}}"
     assert "STAGE is not set, so /srv/db would be" in deploy(swarm, service).err
     assert not disks.having("/srv/db")
-    assert deploy(swarm, DB.replace("/data", "/data$STAGE")).code == deploy(swarm, service).code == 0
+    assert deploy(swarm, DB.replace("/data", "/data$STAGE"), flags=ACCEPT).code == deploy(swarm, service).code == 0
 
 
 def test_an_external_volume_must_exist_unless_it_is_in_use(swarm, disks):
@@ -443,7 +444,7 @@ def test_an_external_volume_must_exist_unless_it_is_in_use(swarm, disks):
         text = file("db: {image: good, volumes: ['v:/v']}").replace(
             "v: ", f"v: {{name: {name}, external: {is_external}}}"
         )
-        return swarm.stack("deploy", text, "--resolve-image", "never")
+        return swarm.stack("deploy", text, "--resolve-image", "never", *ACCEPT)
 
     assert "shoal volume import rows" in deploy_with("rows", True).err
     assert not list(swarm.view.services())

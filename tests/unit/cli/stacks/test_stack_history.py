@@ -71,7 +71,7 @@ def test_a_rollback_undoes_one_deployment_and_can_itself_be_undone(swarm):
     assert history(swarm) == ["3 -old ~a +new", "2 ~b", "1 +a +b +old"]
     for flags, expected in (
         ((), {"a": 1, "b": 2, "old": 1}),
-        ((), {"a": 3, "b": 2, "new": 3}),
+        (("--to", "3"), {"a": 3, "b": 2, "new": 3}),
         (("--to", "1"), {"a": 1, "b": 1, "old": 1}),
     ):
         assert roll_back(swarm, *flags).code == 0
@@ -88,7 +88,7 @@ def test_a_rollback_is_complete_or_changes_nothing(swarm):
     swarm.shoal("service", "rm", "shop_x")
     swarm.shoal("service", "scale", "-d", "shop_b=2")
     done = roll_back(swarm, "--to", "1")
-    assert "changed by hand in shop_b: Replicas" in done.err, done
+    assert "drops a scaling by hand" in done.out, done
     assert releases(swarm) == {"a": 1, "b": 1}
 
 

@@ -106,7 +106,10 @@ def test_the_plan_names_the_tasks_that_are_replaced_and_the_jobs_that_run(swarm,
     for number in range(1, 11):
         if chance.random() < 0.2:
             build(swarm, number)
-        text, flags = files.next_text(), ("--resolve-image", chance.choice(["always", "changed", "never"]))
+        text, flags = (
+            files.next_text(),
+            ("--resolve-image", chance.choice(["always", "changed", "never"]), "--accept-losses"),
+        )
         before, runs_before = census(swarm)
         plan = swarm.stack("plan", text, *flags).out
         assert census(swarm) == (before, runs_before)
