@@ -58,7 +58,8 @@ def test_a_template_that_was_not_filled_in_is_named_once(team, web):
     write(ann, {".env": "KEY=live"})
     write(bob, {".env": "KEY="})
     team.deploy(ann)
-    assert re.search("warning: production loses the (live )?value of KEY", team.deploy(bob))
+    assert re.search("would lose the (live )?value of KEY", team.deploy(bob, fails=True))
+    team.deploy(bob, "--accept-losses")
     assert is_quiet(team.deploy(bob))
 
 
@@ -103,7 +104,7 @@ def test_a_stack_deploy_that_has_rolled_itself_back_hides_nothing(team):
     bob = team.clone("bob")
     web = {"environment": ["FLAW=crash:1"], "deploy": {"update_config": {"failure_action": "rollback"}}}
     write(bob, {"compose.yaml": compose(web)})
-    team.run(bob, "stack deploy --wait --resolve-image never shop", fails=True)
+    team.run(bob, "stack deploy --accept-losses --wait --resolve-image never shop", fails=True)
     team.swarm.until(lambda: team.replicas() == 1 and "local.php" in team.files())
     write(bob, {"compose.yaml": compose()})
     assert "./site/local.php, which ann@" in team.deploy(bob, fails=True)
@@ -134,7 +135,7 @@ def test_a_service_that_is_left_alone_keeps_its_guard(team):
     worker = WORKER | {"volumes": ["./jobs:/jobs:ro"]}
     commit(ann, {"compose.yaml": compose(worker=worker), "jobs/run": "", "jobs/local.php": ""})
     team.deploy(ann)
-    team.deploy(bob)
+    team.deploy(bob, "--accept-losses")
     git(bob, "pull", "-q")
     assert "./jobs/local.php" in team.deploy(bob, fails=True)
 
@@ -207,6 +208,26 @@ def test_a_release_without_sources_gets_its_guards_without_a_change(team):
     assert "./site/local.php" in team.deploy(bob, fails=True)
 
 
+def test_a_release_of_the_predecessor_guards_the_next_deployment(team):
+    ann = team.begin(IGNORED)
+    behind = team.clone("behind")
+    commit(ann, {"site/new": "", "site/local.php": "key"})
+    write(ann, {"site/node_modules/a": "", "site/logs/a.log": ""})
+    team.deploy(ann)
+    view = team.swarm.store.view
+    for key, deployment in DEPLOYMENTS.all(view).items():
+        ignored = ("site/local.php", "site/node_modules/", "site/logs/")
+        files = replace(deployment.sources.mounts["site"], ignored=ignored)
+        sources = replace(deployment.sources, recent_commits=(), mounts={"site": files})
+        team.swarm.apply(DEPLOYMENTS.put(view, key, replace(deployment, sources=sources)))
+    job = team.clone("ci", "--depth=1")
+    assert "lose ./site/local.php, which ann@" in team.deploy(job, fails=True)
+    for clone in (job, behind):
+        write(clone, {"site/local.php": "key"})
+    assert "lose commits" in team.deploy(behind, fails=True)
+    assert is_quiet(team.deploy(job))
+
+
 def test_a_commit_may_move_the_project_but_a_copy_is_another_one(team):
     ann = team.begin()
     team.deploy(ann)
@@ -214,14 +235,3 @@ def test_a_commit_may_move_the_project_but_a_copy_is_another_one(team):
     assert "another folder" in team.deploy(ann / "shop", fails=True)
     commit(ann, {"compose.yaml": None})
     assert is_quiet(team.deploy(ann / "shop"))
-
-
-def test_a_shallow_clone_knows_a_squashed_branch(team):
-    ann = team.begin()
-    git(ann, "switch", "-qc", "fix")
-    commit(ann, {"site/fix": ""})
-    team.deploy(ann)
-    git(ann, "switch", "-q", "main")
-    git(ann, "merge", "--squash", "fix")
-    commit(ann, subject="Squashed")
-    assert is_quiet(team.deploy(team.clone("ci", "--depth=1")))

@@ -25,15 +25,15 @@ def test_all_losses_are_one_list_and_one_flag_accepts_them_once(team):
     bob = team.clone("bob")
     commit(ann, {"site/fix.html": "", "site/local.php": "hunter2", ".env": "KEY=hunter2"}, "Stop charging twice")
     team.deploy(ann)
-    team.run(ann, "service scale web=2")
+    team.run(ann, "service update -q --no-resolve-image --env-add NOTE=1 shop_web")
     refusal = team.deploy(bob, fails=True).partition("nothing was deployed:")[2]
-    assert all(word in refusal for word in ("./site/local.php", "KEY", "charging", "Replicas", "ann@", "--accept-"))
+    assert all(word in refusal for word in ("./site/local.php", "KEY", "charging", "NOTE", "ann@", "--accept-"))
     stored = msgspec.json.encode([each.sources for each in DEPLOYMENTS.all(team.swarm.store.view).values()])
     assert "hunter2" not in refusal + stored.decode()
     assert team.deploy(bob, "--accept-losses").count("warning: production loses") == 4
     assert (list(team.files()), team.variables()["KEY"]) == (["index.html"], "none")
     assert is_quiet(team.deploy(bob))
-    team.run(bob, "rollback")
+    team.run(bob, "rollback --accept-losses")
     team.swarm.change_leader()
     assert "./site/local.php" in team.deploy(bob, fails=True)
 
@@ -120,19 +120,39 @@ def test_an_ignored_file_that_a_build_copies_is_named(images, team):
     write(ann, {"app/local.py": "", "app/node_modules/a": "", "app/new.py": "", "local.txt": "", "draft": ""})
     team.deploy(ann)
     bob = team.clone("bob")
-    assert "warning: production loses ./app/local.py, ./app/new.py, which the build of ann@" in team.deploy(
-        bob, "--dry-run"
-    )
+    assert "lose ./app/local.py, ./app/new.py, which the build of ann@" in team.deploy(bob, fails=True)
     commit(bob, {".dockerignore": "app/*.py"})
     assert is_quiet(team.deploy(bob))
 
 
-def test_a_script_that_never_had_the_submodule_goes_on(team):
+def test_what_git_has_not_fetched_stops_even_the_first_deployment(team):
     ann = team.begin({"site/a.png": POINTER})
     team.add_submodule(ann, "site/theme")
+    job = team.clone("ci", "--depth=1")
+    refusal = team.deploy(job, fails=True)
+    assert ("git lfs pull" in refusal, "git submodule update" in refusal) == (True, True)
+    team.deploy(job, "--accept-losses")
+    commit(job, {"site/index.html": "two"})
+    assert is_quiet(team.deploy(job))
+    commit(job, {"site/b.png": POINTER})
+    assert "lose ./site/b.png, for which" in team.deploy(job, fails=True)
+
+
+def test_nobody_must_fetch_what_a_mount_omits(team):
+    omitted = {"x-shoal-files": {"./site/theme": "omit", "./site/design": "omit"}}
+    deploy_without_fetching(team, {"compose.yaml": compose(top=omitted)})
+
+
+def test_nobody_must_fetch_what_no_build_copies(images, team):
+    deploy_without_fetching(team, {"compose.yaml": building("."), "Dockerfile": "FROM a\nCOPY site/index.html /app/"})
+
+
+def deploy_without_fetching(team, files):
+    team.add_submodule(team.begin(files), "site/theme")
+    job = team.clone("ci", "--depth=1")
     for number in range(2):
-        commit(ann, {f"site/{number}.png": POINTER})
-        assert is_quiet(team.deploy(team.clone(f"ci{number}", "--depth=1")))
+        commit(job, {f"site/design/{number}.png": POINTER, "site/index.html": str(number)})
+        assert is_quiet(team.deploy(job))
 
 
 def test_a_sparse_checkout_and_an_archive_lack_files_too(team):
@@ -150,7 +170,7 @@ def test_a_sparse_checkout_and_an_archive_lack_files_too(team):
 def test_a_forgotten_profile_is_named_as_harmful(team):
     ann = team.begin({"compose.yaml": compose(worker=WORKER | {"profiles": ["jobs"]})})
     team.deploy(ann, "--profile jobs")
-    assert "add --profile jobs" in team.deploy(ann)
+    assert "add --profile jobs" in team.deploy(ann, fails=True)
     team.run(ann, "service rm shop_worker")
     assert is_quiet(team.deploy(ann))
 
@@ -159,7 +179,7 @@ def test_an_ignored_override_is_a_loss_and_a_removed_one_is_not(team):
     override = {"compose.override.yaml": json.dumps({"services": {"web": {"environment": ["A=1"]}}})}
     ann = team.begin({".gitignore": "compose.override.yaml"})
     write(ann, override)
-    team.deploy(ann)
+    team.deploy(ann, "--accept-losses")
     assert "the settings of compose.override.yaml" in team.deploy(team.clone("bob"), fails=True)
     commit(ann, {".gitignore": ""})
     team.deploy(ann)
@@ -181,11 +201,12 @@ def test_a_job_may_have_in_its_environment_what_people_have_in_a_file(team, monk
     assert is_quiet(team.deploy(job))
 
 
-def test_an_empty_variable_of_the_environment_only_warns(team, monkeypatch):
+def test_a_secret_that_ci_lacks_is_empty_and_stops_it(team, monkeypatch):
     ann = team.begin({"compose.yaml": with_variables("KEY=${KEY}")})
-    for value in ("live", ""):
-        monkeypatch.setenv("KEY", value)
-        assert ("KEY, which has none here" in team.deploy(ann)) == (not value)
+    monkeypatch.setenv("KEY", "live")
+    team.deploy(ann)
+    monkeypatch.setenv("KEY", "")
+    assert "KEY, which has none here" in team.deploy(ann, fails=True)
 
 
 def test_variables_that_a_commit_removes_or_that_equal_their_default_are_no_loss(team, monkeypatch):
@@ -209,7 +230,7 @@ def test_a_hotfix_is_named_with_its_author_until_the_files_have_it(team):
     commit(ann, {"compose.yaml": with_variables("FLAW=crash:1")})
     assert "what bob@" in team.deploy(ann, fails=True)
     commit(ann, {"compose.yaml": compose(worker=WORKER)})
-    (warning,) = (line for line in team.deploy(ann, "--dry-run").splitlines() if "warning" in line)
+    (warning,) = (line for line in team.deploy(ann, fails=True).splitlines() if "would lose" in line)
     assert all(word in warning for word in ("what bob@", "shop_web: Env.NOTE;"))
     for note in ("hunter2", "later"):
         web = {"environment": [*WEB["environment"], f"NOTE={note}"]}
@@ -231,28 +252,6 @@ def test_scheduled_runs_and_restarts_are_no_changes_by_hand(team):
     assert "production" not in team.deploy(ann)
 
 
-@pytest.mark.parametrize("way", [("merge", "--squash"), ("cherry-pick",)])
-def test_a_branch_that_was_squashed_or_rebased_is_not_lost(team, way):
-    ann = team.begin()
-    git(ann, "switch", "-qc", "fix")
-    commit(ann, {"site/fix": "1"})
-    team.deploy(ann)
-    git(ann, "switch", "-q", "main")
-    commit(ann, {"site/other": ""} if "cherry-pick" in way else {})
-    git(ann, *way, "fix")
-    commit(ann)
-    commit(ann, {"site/later": ""})
-    assert is_quiet(team.deploy(ann))
-
-
-def test_a_shallow_clone_notices_a_commit_that_was_never_pushed(team):
-    ann, bob = team.begin(), team.clone("bob")
-    commit(bob, {"site/fix": ""}, "Stop charging twice")
-    team.deploy(bob)
-    commit(ann, {"site/other": ""})
-    assert "Stop charging twice" in team.deploy(team.clone("ci", "--depth=1"))
-
-
 def test_in_a_monorepo_only_what_the_project_names_counts(team):
     files = {"shop/compose.yaml": compose({"volumes": ["../site:/www:ro"]}), "blog/a": ""}
     ann = team.begin(files)
@@ -270,7 +269,7 @@ def test_a_project_in_a_folder_may_be_built_from_the_top(images, team):
     assert "uncommitted" not in team.deploy(ann / "ops")
     write(ann, {"Dockerfile": "FROM b"})
     assert "uncommitted" in team.deploy(ann / "ops")
-    assert "changes that ann@" in team.deploy(team.clone("bob") / "ops")
+    assert "changes that ann@" in team.deploy(team.clone("bob") / "ops", fails=True)
 
 
 def test_a_plan_lists_the_files(team):

@@ -14,19 +14,19 @@ def test_no_part_of_a_value_is_stored_as_a_name(team):
     web = {"env_file": ["app.env"], "environment": ["STOPS_IN=0.1", "A=$A"]}
     ann = team.begin({".gitignore": "*.env", "compose.yaml": compose(web)})
     write(ann, {".env": "A=ab$hunter2", "app.env": 'KEY="-----BEGIN\nMIIhunter2\n-----END"\nB=ab$hunter2b'})
-    team.deploy(ann)
+    team.deploy(ann, "--accept-losses")
     records = [(record.sources, record.inputs) for record in DEPLOYMENTS.all(team.swarm.store.view).values()]
     assert b"hunter2" not in msgspec.json.encode(records)
 
 
-def test_a_fault_of_the_comparison_stops_nothing_and_keeps_the_guards(team, monkeypatch):
+def test_a_fault_of_the_comparison_needs_consent_and_keeps_the_guards(team, monkeypatch):
     ann = team.begin({".gitignore": "local"})
     commit(ann, {"site/local": "key"})
     team.deploy(ann)
     commit(ann, {"site/index.html": "fix"})
     with monkeypatch.context() as patch:
         patch.setattr("shoal.cli.stacks.losses.comparison.read_history", lambda *_: int("hunter2"))
-        output = team.deploy(ann)
+        output = team.deploy(ann, fails=True) + team.deploy(ann, "--accept-losses")
     assert ("can't be compared" in output, "hunter2" in output) == (True, False)
     assert team.files()["index.html"] == "fix"
     assert "./site/local" in team.deploy(team.clone("bob"), fails=True)
@@ -75,7 +75,7 @@ def test_a_partial_clone_fetches_nothing(team):
     git(bob, "config", "remote.origin.uploadpack", f"touch {team.root / 'fetched'}; git-upload-pack")
     commit(ann, {"site/new": ""})
     team.deploy(ann)
-    assert "production loses commits" in team.deploy(bob, "--dry-run")
+    assert "lose commits" in team.deploy(bob, fails=True)
     assert not (team.root / "fetched").exists()
 
 

@@ -166,10 +166,11 @@ def test_plans_and_the_history_have_no_values(team, ann):
     assert not [output for output in outputs if "hunter2" in output or "xyz" in output]
 
 
-def test_a_rollback_warns_of_an_earlier_value_and_leaves_the_stored_one(team, ann):
+def test_a_rollback_asks_about_an_earlier_value_and_leaves_the_stored_one(team, ann):
     team.run(ann, "env set KEY=rotated")
     team.deploy(ann)
-    assert "revoked" in team.run(ann, "rollback")
+    assert "revoked" in team.run(ann, "rollback", fails=True)
+    team.run(ann, "rollback --accept-losses")
     assert team.variables()["KEY"] == "live"
     assert "KEY=rotated" in stored(team, ann)
 

@@ -40,9 +40,6 @@ _TABLE: tuple[tuple[tuple[Kind, ...], set[Evidence], bool], ...] = (
     ((Kind.VARIABLE_GOES,), {Evidence.SET_HERE}, _PLAIN),
     ((Kind.VARIABLE_GOES,), {Evidence.FROM_LOCAL_FILE}, _HARMFUL),
     # what the checkout lacks
-    ((Kind.INPUT_IS_LACKING,), {Evidence.SET_HERE}, _PLAIN),
-    ((Kind.INPUT_IS_LACKING,), {Evidence.SEEMS_GENERATED}, _PLAIN),
-    ((Kind.INPUT_IS_LACKING,), {Evidence.MAY_BE_MEANT}, _HARMFUL),
     ((Kind.INPUT_IS_LACKING,), set(), _HARMFUL),
 )
 

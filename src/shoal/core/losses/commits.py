@@ -57,11 +57,14 @@ def lacks_live_commit(live: LiveRelease, history: History) -> bool:
     return has_branched_off or is_earlier or history.committed_at_seconds < sources.committed_at_seconds
 
 
+def live_commit_line(live: LiveRelease) -> str:
+    return f'{live.commit[:SHOWN_ID_CHARACTERS]} "{live.commit_subject}"'
+
+
 def commit_losses(live: LiveRelease, history: History) -> Iterator[Effect]:
     if not lacks_live_commit(live, history):
         return
-    deployed = f'{live.commit[:SHOWN_ID_CHARACTERS]} "{live.commit_subject}"'
-    commits = listed(history.lacking, MAX_SHOWN_COMMITS) if history.lacking else deployed
+    commits = listed(history.lacking, MAX_SHOWN_COMMITS) if history.lacking else live_commit_line(live)
     what = f"commits that {deployer_of(live)} has deployed, and this checkout lacks: {commits}"
     yield loss_of(what, "pull or merge them, and deploy again", kind=Kind.COMMITS_GO)
 

@@ -6,18 +6,17 @@ can't have it, so his deployment would delete it. If a commit had removed the fi
 
 from __future__ import annotations
 
-import posixpath
-import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from shoal.core.losses.listings import entry_for, file_changes, with_folders
-from shoal.core.losses.loss import NO_EVIDENCE, deployer_of, listed_paths, loss_of
+from shoal.core.losses.generated import BUNDLE_ENDINGS, Builds, is_build_folder, is_leftover
+from shoal.core.losses.listings import entry_for, file_changes, folders_around, with_folders
+from shoal.core.losses.loss import deployer_of, listed_paths, loss_of
 from shoal.model.base import replace
 from shoal.model.containers.release_sources import SourceFiles
 from shoal.model.deployments import LiveRelease
-from shoal.model.stacks.effects import Effect, Evidence, Kind
+from shoal.model.stacks.effects import CI_SENDER, Effect, Evidence, Kind
 
 SUBMODULE, OUTDATED_SUBMODULE, LFS, SPARSE = "submodule", "outdated submodule", "lfs", "sparse"
 _UNFETCHED = {
@@ -26,15 +25,6 @@ _UNFETCHED = {
     LFS: ("{}, for which this checkout has only pointers of Git LFS", "git lfs pull"),
     SPARSE: ("{}, which this sparse checkout leaves out", "git sparse-checkout disable"),
 }
-# editors, desktops and interpreters leave these behind, and a read-only mount has sent them with the rest
-_LEFTOVER_NAMES = frozenset(
-    {"__pycache__", ".DS_Store", "Thumbs.db", "desktop.ini", ".pytest_cache", ".mypy_cache", ".ruff_cache", ".idea"}
-    | {".vscode", ".coverage", ".eslintcache", ".phpunit.cache", ".phpunit.result.cache"}
-)
-_LEFTOVER_ENDINGS = (".swp", ".swo", "~", ".tsbuildinfo")
-# bundlers put a digest into these names, so each build replaces some of them by others
-_BUNDLE_ENDINGS = (".js", ".mjs", ".css", ".map")
-_DIGEST_IN_NAME = re.compile(r"[.-](?=[\w-]*[0-9A-Z])[\w-]{8,}(?=\.[^/]*$)")
 
 
 class LocalFiles(NamedTuple):
@@ -42,12 +32,13 @@ class LocalFiles(NamedTuple):
 
     `files`: with the whole list. `git_ids`: of the committed files as they are on the disk; None without git.
     `given_up`: those of the live release's paths that the Compose file no longer sends, or leaves to the node.
-    `is_missing`: there is no such folder.
+    `unneeded`: what git hasn't fetched, and no service would get anyway. `is_missing`: there is no such folder.
     """
 
     files: SourceFiles
     git_ids: Mapping[str, str] | None = None
     given_up: Collection[str] = ()
+    unneeded: Collection[str] = ()
     is_missing: bool = False
 
 
@@ -55,29 +46,38 @@ class Comparison(NamedTuple):
     """`committed_since`: by path, git's ids of what the commits after the live one have put there."""
 
     live: LiveRelease
-    is_same_checkout: bool = False
+    sender: str
     is_same_commit: bool = True
-    is_same_sender: bool = False
     committed_since: Mapping[str, Collection[str]] = {}
 
+    @property
+    def is_same_sender(self) -> bool:
+        sources = self.live.sources
+        return sources is not None and self.sender == (sources.sender or sources.checkout_id)
 
-def is_leftover(path: str) -> bool:
-    return path.endswith(_LEFTOVER_ENDINGS) or not _LEFTOVER_NAMES.isdisjoint(path.split("/"))
+    @property
+    def is_own(self) -> bool:
+        """Whether this very folder has sent the live release. What it no longer has, somebody has removed there."""
+        return self.is_same_sender and self.sender != CI_SENDER
+
+    @property
+    def may_thin_folders(self) -> bool:
+        """Only its commit decides what a job puts into a folder outside git."""
+        return self.is_own or (self.is_same_sender and not self.is_same_commit)
 
 
 def unfetched_files(deployed: SourceFiles, here: LocalFiles) -> dict[str, str]:
-    """Return the reasons by path, for what git hasn't fetched here although production has it."""
+    """Return the reasons by path, for what git hasn't fetched here, unless the live release has done without it too."""
     present = with_folders(deployed.digests)
-    # a commit may have moved what production has to a path that git hasn't fetched here
-    may_be_moved = not deployed.unfetched and not present <= with_folders({*here.files.digests, *here.files.unfetched})
     found = {}
     for path, reason in here.files.unfetched.items():
         if reason == OUTDATED_SUBMODULE:
-            is_lost = deployed.submodules.get(path) not in (None, here.files.submodules[path])
+            is_as_live = deployed.submodules.get(path) == here.files.submodules[path]
         else:
-            was_sent = may_be_moved or path in present or bool(entry_for(path, deployed.digests))
-            is_lost = was_sent and not entry_for(path, deployed.unfetched)
-        if is_lost:
+            is_as_live = bool(entry_for(path, deployed.unfetched))
+        # the ONBUILD of a base image may copy what the Dockerfile doesn't name
+        is_needed = path not in here.unneeded or (path in present and path not in here.given_up)
+        if is_needed and not is_as_live:
             found[path] = reason
     if here.git_ids is None:
         # an archive of the repository has empty folders in their place
@@ -88,32 +88,36 @@ def unfetched_files(deployed: SourceFiles, here: LocalFiles) -> dict[str, str]:
 def unfetched_losses(unfetched: Mapping[str, str]) -> Iterator[Effect]:
     for reason, (what, command) in _UNFETCHED.items():
         if paths := [path.rstrip("/") for path in unfetched if unfetched[path] == reason]:
-            yield loss_of(what.format(listed_paths(paths)), f"run `{command}`, or let CI fetch that")
+            leave_out = "if no service needs it, list it in .dockerignore, or `omit` it in x-shoal-files"
+            yield loss_of(what.format(listed_paths(paths)), f"run `{command}`, or let CI fetch that; {leave_out}")
 
 
 def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> Iterator[Effect]:
     """Yield an effect for every file that a mount loses. Those that didn't come from git may be harmful."""
-    deployer = deployer_of(comparison.live)
     lacking = lacking_files(deployed, here, comparison)
     yield from _thinned_folder_losses(deployed, here, comparison, lacking)
-    is_emptied = here.is_missing and bool(deployed.digests)
-    if is_emptied and NO_EVIDENCE not in lacking.values() and not _may_commit_have_removed(here, comparison):
+    if lacking:
+        paths = listed_paths(lacking)
+        what = f"{paths}, which {deployer_of(comparison.live)} has deployed from outside git, and this checkout lacks"
+        yield replace(loss_of(what, "get a copy, or build it"), text=f"Removes {paths}")
+    elif here.is_missing and deployed.digests and not _may_commit_have_removed(here, comparison):
         yield missing_mount_loss(name, comparison.live)
-    for evidence in sorted(set(lacking.values())):
-        paths = listed_paths(path for path in lacking if lacking[path] == evidence)
-        what = f"{paths}, which {deployer} has deployed from outside git, and this checkout lacks"
-        yield replace(loss_of(what, "get a copy, or build it", evidence), text=f"Removes {paths}")
     changes = file_changes(deployed.digests, here.files.digests)
     yield from _replaced_settings(set(changes.changed).intersection(here.files.ignored), comparison)
-    removed = set(changes.removed).difference(here.given_up)
     named_already = {*lacking, *here.files.unfetched}
-    if others := [path for path in removed if not entry_for(path, named_already)]:
-        yield Effect(text=f"Removes {listed_paths(others)}")
+    others = [path for path in changes.removed if path not in here.given_up and not entry_for(path, named_already)]
+    if others:
+        yield Effect(text=f"Removes {listed_paths(map(_without_leftover_details, others))}")
+
+
+def _without_leftover_details(path: str) -> str:
+    """The thousands of files in `node_modules` must not crowd out the others."""
+    return next(filter(is_leftover, folders_around(path)), path)
 
 
 def _replaced_settings(ignored: Collection[str], comparison: Comparison) -> Iterator[Effect]:
     """An ignored file among committed ones, such as `.env`, is like a config. An ignored folder may be a build's."""
-    if paths := listed_paths(path for path in ignored if not path.endswith(("/", ".log", *_BUNDLE_ENDINGS))):
+    if paths := listed_paths(path for path in ignored if not path.endswith(("/", *BUNDLE_ENDINGS))):
         yield Effect(
             kind=Kind.CONFIG_CHANGES,
             text=f"Replaces {paths}",
@@ -125,7 +129,7 @@ def _replaced_settings(ignored: Collection[str], comparison: Comparison) -> Iter
 
 def count_files(paths: Iterable[str], folders: Collection[str]) -> Counter[str]:
     """Return the numbers of files in these folders, without those that differ from build to build."""
-    steady = (path for path in paths if not path.endswith(_BUNDLE_ENDINGS) and not is_leftover(path))
+    steady = (path for path in paths if not path.endswith(BUNDLE_ENDINGS) and not is_leftover(path))
     return Counter(filter(None, (entry_for(path, folders) for path in steady)))
 
 
@@ -133,20 +137,17 @@ def _thinned_folder_losses(
     deployed: SourceFiles, here: LocalFiles, comparison: Comparison, lacking: Collection[str]
 ) -> Iterator[Effect]:
     """Of a large folder outside git, only the number of files is known."""
+    if comparison.may_thin_folders:
+        return
     counts = count_files(here.files.digests, deployed.file_counts)
     for folder, deployed_count in deployed.file_counts.items():
         lost_count = deployed_count - counts[folder]
         is_explained = folder in here.given_up or folder in with_folders(comparison.committed_since)
-        if lost_count <= 0 or is_explained or entry_for(folder, lacking):
-            continue
-        what = f"at least {lost_count} of the files in {listed_paths([folder])}"
-        if comparison.is_same_checkout:
-            yield loss_of(what, evidence=Evidence.SET_HERE)
-            continue
-        # it may be the output of a build, from which a commit has removed something
-        may_be_release = not comparison.is_same_commit and lost_count < counts[folder]
-        what = f"{what}, which {deployer_of(comparison.live)} has deployed from outside git"
-        yield loss_of(what, "get a copy, or build it", Evidence.MAY_BE_MEANT if may_be_release else NO_EVIDENCE)
+        is_generated = is_build_folder(folder) or is_leftover(folder)
+        if lost_count > 0 and not (is_explained or is_generated or entry_for(folder, lacking)):
+            files = f"at least {lost_count} of the files in {listed_paths([folder])}"
+            what = f"{files}, which {deployer_of(comparison.live)} has deployed from outside git"
+            yield loss_of(what, "get a copy, or build it")
 
 
 def missing_mount_loss(name: str, live: LiveRelease) -> Effect:
@@ -160,84 +161,57 @@ def _may_commit_have_removed(here: LocalFiles, comparison: Comparison) -> bool:
     return is_gone_from_commit or bool(here.files.unfetched)
 
 
-def lacking_files(deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> dict[str, str]:
-    """Return the evidence about each path from outside git that this checkout lacks."""
-    ignored, outside_git = set(deployed.ignored), {*deployed.ignored, *deployed.untracked}
+def lacking_files(deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> set[str]:
+    """Return the paths from outside git that this checkout lacks by accident."""
+    outside_git = {*deployed.ignored, *deployed.untracked}
     if not outside_git:
-        return {}
-    present, changes = with_folders(here.files.digests), file_changes(deployed.digests, here.files.digests)
-    # a committed bundle says nothing about the files beside it
-    added = [path for path in changes.added if path not in (here.git_ids or ())]
-    rebuilt = {_build_folder(path, outside_git) for path in added if path.endswith(_BUNDLE_ENDINGS)}
-    rebuilt &= {_build_folder(path, outside_git) for path in changes.removed if path.endswith(_BUNDLE_ENDINGS)}
-    renewed = {entry_for(path, outside_git) for path in (*added, *changes.changed)}
-    present_outside_git = with_folders(path for path in here.files.digests if path not in (here.git_ids or ()))
-    accounted_for = with_folders(comparison.committed_since).union(here.given_up)
-    bundles = {_bundle_name(path) for path in here.files.digests if path in present_outside_git} - {""}
-    logs = {path for path in deployed.digests if path.endswith(".log")}
-    only_logs = with_folders(logs) - with_folders(deployed.digests.keys() - logs)
-    found: dict[str, str] = {}
+        return set()
+    changes = file_changes(deployed.digests, here.files.digests)
+    local_paths = with_folders(path for path in here.files.digests if path not in (here.git_ids or ()))
+    builds = Builds(outside_git, changes, local_paths)
     # a shortened list may have only a folder around an entry
-    for path in {*changes.removed, *outside_git} - present - accounted_for:
+    absent = {*changes.removed, *outside_git} - with_folders(here.files.digests)
+    absent -= with_folders(comparison.committed_since).union(here.given_up, _leftovers(deployed))
+    found = set()
+    for path in absent:
         entry = entry_for(path, outside_git)
-        is_in_folder = entry in present_outside_git
-        if not entry or entry_for(path, here.files.unfetched):
+        if not entry or entry_for(path, here.files.unfetched) or builds.have_replaced(path):
             continue
-        is_rebuilt = _build_folder(path, outside_git) in rebuilt
-        # a build that doesn't empty its folder leaves the bundles of earlier builds there
-        is_old_bundle = (is_rebuilt and path.endswith(_BUNDLE_ENDINGS)) or _bundle_name(path) in bundles
-        if comparison.is_same_checkout and (is_in_folder or entry not in ignored):
-            found[path] = Evidence.SET_HERE
-        elif is_old_bundle or (is_rebuilt and is_in_folder) or path in only_logs:
-            found[path] = Evidence.SEEMS_GENERATED
-        elif is_in_folder and entry in renewed and not comparison.is_same_commit:
-            # it may be the output of a build, from which a commit has removed something
-            found[path] = Evidence.MAY_BE_MEANT
+        if entry in local_paths:
+            is_meant = comparison.may_thin_folders
         else:
-            found[path] = NO_EVIDENCE
-    return {path: evidence for path, evidence in found.items() if not _is_in_lacking_folder(path, found)}
+            # `git clean` may have removed an ignored one
+            is_meant = comparison.is_own and entry not in deployed.ignored
+        if not is_meant:
+            found.add(path)
+    return {path for path in found if entry_for(path, found) == path}
 
 
-def _bundle_name(path: str) -> str:
-    """Return what all builds of a bundle have in common; empty for other files."""
-    if not path.endswith(_BUNDLE_ENDINGS):
-        return ""
-    name, digest_count = _DIGEST_IN_NAME.subn("*", path)
-    return name if digest_count else ""
+def _leftovers(deployed: SourceFiles) -> set[str]:
+    """Return them with the folders that have nothing else."""
+    leftovers = set(filter(is_leftover, (*deployed.digests, *deployed.ignored, *deployed.untracked)))
+    return with_folders(leftovers) - with_folders(deployed.digests.keys() - leftovers)
 
 
-def _build_folder(path: str, outside_git: Collection[str]) -> str:
-    entry = entry_for(path, outside_git)
-    return entry if entry.endswith("/") else posixpath.dirname(path)
-
-
-def _is_in_lacking_folder(path: str, lacking: Collection[str]) -> bool:
-    return entry_for(path, lacking) != path
-
-
-def undone_edits(deployed: SourceFiles, here: LocalFiles, comparison: Comparison, *, is_mount: bool) -> dict[str, str]:
-    """Return the files that were deployed with an uncommitted change, which this checkout doesn't have."""
-    found: dict[str, str] = {}
+def undone_edits(deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> Iterator[str]:
+    """Yield the files that somebody else has deployed with an uncommitted change, which this checkout doesn't have."""
+    if comparison.is_own:
+        return
     for path, edit in deployed.edits.items():
         was_committed = edit.deployed in comparison.committed_since.get(path, ())
-        # a job that edits a file before each deployment has its own change there
-        is_edited_here = path in here.files.edits
-        if was_committed or is_edited_here or path in here.given_up or path in here.files.unfetched:
+        # a job may edit a file before each deployment
+        is_edited_again = comparison.is_same_sender and path in here.files.edits
+        if was_committed or is_edited_again or path in here.given_up or path in here.files.unfetched:
             continue
         if here.git_ids is None:
-            if here.files.digests.get(path) != deployed.digests.get(path):
-                found[path] = Evidence.MAY_BE_MEANT
-        elif here.git_ids.get(path) == edit.committed:
-            from_elsewhere = NO_EVIDENCE if is_mount else Evidence.MAY_BE_MEANT
-            found[path] = Evidence.SET_HERE if comparison.is_same_checkout else from_elsewhere
-        elif here.git_ids.get(path, edit.deployed) != edit.deployed and not comparison.is_same_checkout:
-            # a commit has changed the file since, and may have a later form of that change
-            found[path] = Evidence.MAY_BE_MEANT
-    return found
+            is_undone = here.files.digests.get(path) != deployed.digests.get(path)
+        else:
+            # a commit may have removed the file
+            is_undone = here.git_ids.get(path, edit.deployed) != edit.deployed
+        if is_undone:
+            yield path
 
 
-def edit_losses(undone: Mapping[str, str], live: LiveRelease) -> Iterator[Effect]:
-    for evidence in sorted(set(undone.values())):
-        paths = listed_paths(path for path in undone if undone[path] == evidence)
-        what = f"the uncommitted changes that {deployer_of(live)} has deployed in {paths}"
-        yield loss_of(what, "have them committed, or get a copy", evidence)
+def edit_loss(paths: Iterable[str], live: LiveRelease) -> Effect:
+    what = f"the uncommitted changes that {deployer_of(live)} has deployed in {listed_paths(paths)}"
+    return loss_of(what, "have them committed; if they are outdated, deploy once more from that checkout")

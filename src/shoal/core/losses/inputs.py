@@ -6,11 +6,11 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from shoal.core.effects.wording import listed_names
-from shoal.core.losses.loss import NO_EVIDENCE, deployer_of, loss_of
+from shoal.core.losses.loss import deployer_of, loss_of
 from shoal.model.base import replace
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease, ProjectOrigin
-from shoal.model.stacks.effects import Effect, Evidence
+from shoal.model.stacks.effects import Effect
 
 
 def is_other_project(live: LiveRelease, origin: ProjectOrigin) -> bool:
@@ -42,7 +42,7 @@ def order_losses(live: LiveRelease, origin: ProjectOrigin, env_files: Sequence[s
     for flag, deployed, chosen in choices:
         if [path for path in deployed if path in chosen] != [path for path in chosen if path in deployed]:
             what = f"its order of files, in which the last one wins: it was deployed with {_flags(flag, deployed)}"
-            yield loss_of(what, "unless you mean that, deploy again in that order", Evidence.MAY_BE_MEANT)
+            yield loss_of(what, "unless you mean that, deploy again in that order")
 
 
 def compose_file_losses(
@@ -57,7 +57,8 @@ def compose_file_losses(
     lacked = f"the settings of {', '.join(missing)}, which {deployer_of(live)} has deployed, and this checkout lacks"
     if names_other_file and missing and missing == left_out:
         # a script may generate its file under another name each time
-        yield loss_of(lacked, "get a copy", Evidence.SEEMS_GENERATED if is_same_sender else Evidence.MAY_BE_MEANT)
+        if not is_same_sender:
+            yield loss_of(lacked, "get a copy")
     elif deployed.are_files_named and (left_out or gains_default):
         what = (
             f"its choice of files: it was deployed with {_flags('-c', deployed.files)}, "
@@ -65,10 +66,10 @@ def compose_file_losses(
         )
         yield loss_of(what, "name the same files with -c, or as COMPOSE_FILE in .env")
     elif missing:
-        yield loss_of(lacked, "get a copy", NO_EVIDENCE)
+        yield loss_of(lacked, "get a copy")
     elif left_out:
         what = f"the settings of {', '.join(left_out)}, which the last deployment had"
-        yield loss_of(what, evidence=Evidence.MAY_BE_MEANT)
+        yield loss_of(what, f"use {_flags('-c', deployed.files)}")
 
 
 def left_out_env_files(live: LiveRelease, named: Sequence[str], on_disk: Collection[str]) -> list[str]:
@@ -104,12 +105,13 @@ def profile_losses(live: LiveRelease, inactive_services: Mapping[str, Sequence[s
     if profiles := sorted(set().union(*forgotten.values())):
         services = listed_names(name for name in forgotten if forgotten[name])
         what = f"the profile {', '.join(profiles)}, so that {services} would stay at the earlier release"
-        yield loss_of(what, f"add {_flags('--profile', profiles)}", Evidence.MAY_BE_MEANT)
+        yield loss_of(what, f"add {_flags('--profile', profiles)}")
     # their profiles are new or renamed
     for name in sorted(name for name in forgotten if not forgotten[name]):
         what = f"the updates of {name}, which stays at the earlier release because its profile is now inactive"
         remedy = f"add {_flags('--profile', inactive_services[name][:1])}, or use `shoal service rm {name}`"
-        yield loss_of(what, remedy, Evidence.MAY_BE_MEANT)
+        # a team that deploys no profile uses them to keep services out of production
+        yield loss_of(what, remedy) if deployed else Effect(text=f"Ends {what}")
 
 
 def _left_out(live: LiveRelease, deployed: Sequence[str], chosen: Sequence[str], on_disk: Collection[str]) -> list[str]:

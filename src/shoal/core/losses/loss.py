@@ -8,13 +8,10 @@ from shoal.core.effects.wording import listed_names, shown_path
 from shoal.model.deployments import LiveRelease
 from shoal.model.stacks.effects import Effect, Kind
 
-# nothing speaks against a loss
-NO_EVIDENCE = ""
 
-
-def loss_of(what: str, remedy: str = "", evidence: str = NO_EVIDENCE, kind: Kind = Kind.INPUT_IS_LACKING) -> Effect:
+def loss_of(what: str, remedy: str = "", kind: Kind = Kind.INPUT_IS_LACKING) -> Effect:
     """`what` continues the words "production loses"."""
-    return Effect(kind=kind, text=f"Removes {what}", loss=what, remedy=remedy, evidence=(evidence,) if evidence else ())
+    return Effect(kind=kind, text=f"Removes {what}", loss=what, remedy=remedy)
 
 
 def deployer_of(live: LiveRelease) -> str:

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from shoal.core.effects.wording import listed_names
-from shoal.core.losses.loss import NO_EVIDENCE, deployer_of, loss_of
+from shoal.core.losses.loss import deployer_of, loss_of
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease
-from shoal.model.stacks.effects import Effect, Evidence
+from shoal.model.stacks.effects import Effect
 
 
 class LocalVariables(NamedTuple):
@@ -18,7 +18,7 @@ class LocalVariables(NamedTuple):
     `unset`: variables without a value, and optional env files that are missing, as `./PATH`. `defaulted`: variables
     that get the file's default. `empty`: they are set to nothing. `shortened`: unset variables whose gap makes a
     service's value shorter than the live one. `given`: what has a value in some place. `own`: those that this very
-    clone has sent from an env file which it still has.
+    folder has sent from an env file which it still has.
     """
 
     unset: Collection[str] = ()
@@ -29,8 +29,8 @@ class LocalVariables(NamedTuple):
     own: Collection[str] = ()
 
 
-def lacking_variables(live: LiveRelease, here: LocalVariables, *, reads_committed_files: bool = True) -> dict[str, str]:
-    """Return the evidence about each. Only a command that reads the committed env files sees what a commit has done."""
+def lacking_variables(live: LiveRelease, here: LocalVariables, *, reads_committed_files: bool = True) -> set[str]:
+    """Only a command that reads the committed env files sees what a commit has done."""
     sources = live.sources or ReleaseSources()
     committed = {f"./{path}" for path in sources.committed_files}
     if reads_committed_files:
@@ -39,22 +39,16 @@ def lacking_variables(live: LiveRelease, here: LocalVariables, *, reads_committe
     taken_away = set(live.inputs).difference(here.given)
     as_before = set(sources.variables_without_value) - taken_away
     defaulted = set(live.inputs).intersection(here.defaulted).difference(sources.variables_at_default)
-    found = dict.fromkeys(defaulted, NO_EVIDENCE)
-    found |= dict.fromkeys(set(live.inputs).intersection(here.empty), Evidence.MAY_BE_MEANT)
+    blank = set(live.inputs).intersection([*here.empty, *here.unset])
     # other clients record no inputs, so the services' values count too
-    found |= dict.fromkeys(set(live.inputs).intersection(here.unset).union(here.shortened), NO_EVIDENCE)
-    found |= dict.fromkeys(found.keys() & here.own, Evidence.SET_HERE)
-    return {name: evidence for name, evidence in found.items() if name not in committed | as_before}
+    return defaulted.union(blank, here.shortened).difference(here.own, committed, as_before)
 
 
-def variable_losses(live: LiveRelease, lacking: dict[str, str], *, are_stored: bool = False) -> Iterator[Effect]:
+def variable_losses(live: LiveRelease, lacking: Collection[str], *, are_stored: bool = False) -> Iterator[Effect]:
     remedy = "set it with `shoal env set`" if are_stored else "set it in .env; in CI, check that the secret exists"
     deployer = deployer_of(live)
     if files := [name for name in lacking if "/" in name]:
         what = f"the variables of {listed_names(files)}, which {deployer} has deployed, and this checkout lacks"
         yield loss_of(what, "get a copy, or create an empty file")
-    variables = {name: evidence for name, evidence in lacking.items() if name not in files}
-    for evidence in sorted(set(variables.values())):
-        names = [name for name in variables if variables[name] == evidence]
-        what = f"the value of {listed_names(names)}, which has none here"
-        yield loss_of(what, remedy, evidence)
+    if names := [name for name in lacking if name not in files]:
+        yield loss_of(f"the value of {listed_names(names)}, which has none here", remedy)

@@ -34,12 +34,23 @@ class SourceFiles(Spec):
     withheld: tuple[str, ...] = ()
 
 
+class RecentCommit(Spec):
+    """What stays of a commit when its branch is squashed or rebased, and then deleted."""
+
+    # a digest of its author, the time at which it was written, and its subject
+    authorship: str
+    committed_at_seconds: int
+    # the beginnings of git's ids of the files that it has changed, by their paths in the repository; zeros for no file
+    before: dict[str, str] = {}
+    after: dict[str, str] = {}
+
+
 class ReleaseSources(Spec):
     """The client works this out; the swarm only stores it with the deployment."""
 
-    # a digest that tells one clone from another; empty without git
+    # stands for the sender in stored releases that have none
     checkout_id: str = ""
-    # as in `ValueOrigins`; may be missing in a stored release
+    # as in `ValueOrigins`
     sender: str = ""
     committed_at_seconds: int = 0
     # git's id of all the commit's files, which a squashed commit has too
@@ -48,6 +59,8 @@ class ReleaseSources(Spec):
     project_commit: str = ""
     # the beginnings of the ids of the commits before it, newest first
     ancestors: tuple[str, ...] = ()
+    # the commit itself and those directly before it, newest first
+    recent_commits: tuple[RecentCommit, ...] = ()
 
     # by a flag, or by one of Compose's variables
     env_files: tuple[str, ...] = ()

@@ -66,9 +66,6 @@ class Evidence(StrEnum):
     MENTIONED = "mentioned"
     # the whole service goes, and the kinds of its volumes wouldn't keep an automatic undo from that
     UNDO_REMOVES_SERVICE = "undo-removes-service"
-    # guesses about a lacking input
-    SEEMS_GENERATED = "seems-generated"
-    MAY_BE_MEANT = "may-be-meant"
 
 
 class Effect(Spec):

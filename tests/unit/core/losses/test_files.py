@@ -9,15 +9,18 @@ from shoal.core.effects.harm import is_harmful
 from shoal.core.losses import files
 from shoal.core.losses.contexts import context_losses, copied_patterns, may_be_setting
 from shoal.core.losses.files import Comparison, LocalFiles
+from shoal.core.losses.generated import is_leftover
 from shoal.core.losses.listings import file_changes, shortened
 from shoal.core.losses.moved_mounts import files_before_move
 from shoal.core.losses.storing import is_worth_recording, within_limits
 from shoal.model.containers.release_sources import Edit, ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease, ProjectOrigin
+from shoal.model.stacks.effects import CI_SENDER
 
-LIVE = LiveRelease(author="ann")
-OTHER, OWN = Comparison(LIVE), Comparison(LIVE, is_same_checkout=True)
-LATER = Comparison(LIVE, is_same_commit=False)
+LIVE = LiveRelease(author="ann", sources=ReleaseSources(sender="ann"))
+OTHER, OWN, LATER = Comparison(LIVE, "bob"), Comparison(LIVE, "ann"), Comparison(LIVE, "bob", is_same_commit=False)
+SAME_JOB = Comparison(LiveRelease(sources=ReleaseSources(sender=CI_SENDER)), CI_SENDER)
+NEXT_JOB = SAME_JOB._replace(is_same_commit=False)
 MENTION, REFUSE = False, True
 
 
@@ -46,7 +49,7 @@ STALE = having("m/d/app-1f2e3d4c.js m/d/app-B_x9-kQa.js m/d/app.settings.js", ig
         (having("m/ m2", ignored=("m/key",)), LocalFiles(having("m/a m2")), OTHER, [(REFUSE, "./m/key")]),
         (DRAFT, LocalFiles(having("")), OTHER, [(REFUSE, "./m/draft")]),
         (DRAFT, LocalFiles(having("")), OWN, [(MENTION, "./m/draft")]),
-        (DRAFT, LocalFiles(having("")), Comparison(LIVE, committed_since={"m/draft": {"0"}}), [(MENTION, "./m/draft")]),
+        (DRAFT, LocalFiles(having("")), OTHER._replace(committed_since={"m/draft": {"0"}}), [(MENTION, "./m/draft")]),
         (DIST, LocalFiles(having("")), OWN, [(REFUSE, "./m/d/")]),
         (DIST, LocalFiles(having("m/d/b.js m/d/page m/d/index")), OTHER, [(MENTION, "./m/d/a.js")]),
         (DIST, LocalFiles(having("m/d/b.js m/d/index")), OTHER, [(MENTION, "./m/d/a.js")]),
@@ -62,10 +65,13 @@ STALE = having("m/d/app-1f2e3d4c.js m/d/app-B_x9-kQa.js m/d/app.settings.js", ig
             OTHER,
             [(REFUSE, "./m/d/app.settings.js"), (MENTION, "./m/d/app-1f2e3d4c.js")],
         ),
-        (having("m/l/a.log", ignored=("m/l/",)), LocalFiles(having("")), OTHER, [(MENTION, "./m/l/")]),
+        (having("m/l/a.log", ignored=("m/l/",)), LocalFiles(having("")), OTHER, [(MENTION, "./m/l/a.log")]),
         (having("m/l/a.log m/l/key", ignored=("m/l/",)), LocalFiles(having("")), OTHER, [(REFUSE, "./m/l/")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index")), LATER, [(REFUSE, "./m/d/page")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index m/d/new")), LATER, [(REFUSE, "./m/d/page")]),
+        (DIST, LocalFiles(having("m/d/a.js m/d/index")), SAME_JOB, [(REFUSE, "./m/d/page")]),
+        (DIST, LocalFiles(having("m/d/a.js m/d/index")), NEXT_JOB, [(MENTION, "./m/d/page")]),
+        (DRAFT, LocalFiles(having("")), NEXT_JOB, [(REFUSE, "./m/draft")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index m/d/new")), OTHER, [(REFUSE, "./m/d/page")]),
         (DIST, LocalFiles(having("m/d/a.js m/d/index")), OWN, [(MENTION, "./m/d/page")]),
         (
@@ -83,23 +89,27 @@ def test_files_of_a_mount(deployed, here, comparison, expected):
 
 
 @pytest.mark.parametrize(
-    ("here", "comparison", "is_mount", "expected"),
+    ("here", "comparison", "is_undone"),
     [
-        (LocalFiles(having("a"), {"a": "old"}), OTHER, True, [REFUSE]),
-        (LocalFiles(having("a"), {"a": "old"}), OTHER, False, [REFUSE]),
-        (LocalFiles(having("a"), {"a": "old"}), OWN, True, [MENTION]),
-        (LocalFiles(having("a"), {"a": "key"}), OTHER, True, []),
-        (LocalFiles(having("a"), {"a": "later"}), OTHER, True, [REFUSE]),
-        (LocalFiles(having("a"), {"a": "later"}), Comparison(LIVE, committed_since={"a": {"key"}}), True, []),
-        (LocalFiles(having(""), {}), OTHER, True, []),
-        (LocalFiles(having("a")), OTHER, True, []),
-        (LocalFiles(SourceFiles(digests={"a": "2"})), OTHER, True, [REFUSE]),
+        (LocalFiles(having("a"), {"a": "old"}), OTHER, True),
+        (LocalFiles(having("a"), {"a": "old"}), OWN, False),
+        (LocalFiles(having("a"), {"a": "old"}), NEXT_JOB, True),
+        (LocalFiles(having("a"), {"a": "key"}), OTHER, False),
+        (LocalFiles(having("a"), {"a": "later"}), OTHER, True),
+        (LocalFiles(having("a"), {"a": "later"}), OTHER._replace(committed_since={"a": {"key"}}), False),
+        (LocalFiles(having("a", edits={"a": Edit(committed="old", deployed="mine")}), {"a": "mine"}), OTHER, True),
+        (LocalFiles(having(""), {}), OTHER, False),
+        (LocalFiles(having("a")), OTHER, False),
+        (LocalFiles(SourceFiles(digests={"a": "2"})), OTHER, True),
     ],
 )
-def test_an_uncommitted_change(here, comparison, is_mount, expected):
+def test_an_uncommitted_change(here, comparison, is_undone):
     deployed = having("a", edits={"a": Edit(committed="old", deployed="key")})
-    undone = files.undone_edits(deployed, here, comparison, is_mount=is_mount)
-    assert [is_harmful(loss) for loss in files.edit_losses(undone, LIVE)] == expected
+    assert list(files.undone_edits(deployed, here, comparison)) == ["a"] * is_undone
+
+
+def test_a_stored_release_without_a_sender_knows_its_clone():
+    assert Comparison(LiveRelease(sources=ReleaseSources(checkout_id="ann")), "ann").is_own
 
 
 @pytest.mark.parametrize(
@@ -108,7 +118,7 @@ def test_an_uncommitted_change(here, comparison, is_mount, expected):
         (having("a.png"), having("a.png", unfetched={"a.png": files.LFS}), "git lfs pull"),
         (having("i/"), having("i/a.png", unfetched={"i/a.png": files.LFS}), "git lfs pull"),
         (having("a.png", unfetched={"a.png": files.LFS}), having("a.png", unfetched={"a.png": files.LFS}), None),
-        (having(""), having("a.png", unfetched={"a.png": files.LFS}), None),
+        (having(""), having("a.png", unfetched={"a.png": files.LFS}), "git lfs pull"),
         (having("a.png"), having("b.png", unfetched={"b.png": files.LFS}), "git lfs pull"),
         (having("t/a"), having("", unfetched={"t/": files.SUBMODULE}), "git submodule"),
         *(
@@ -122,16 +132,19 @@ def test_an_uncommitted_change(here, comparison, is_mount, expected):
     ],
 )
 @pytest.mark.parametrize("git_ids", [None, {}])
-def test_only_what_production_has_can_be_unfetched(deployed, here, command, git_ids):
+def test_what_is_unfetched_counts_unless_it_is_so_in_production(deployed, here, command, git_ids):
     losses = files.unfetched_losses(files.unfetched_files(deployed, LocalFiles(here, git_ids)))
     assert [command in loss.remedy for loss in losses] == ([True] if command else [])
 
 
-def test_an_ignored_file_of_a_context_only_warns_if_it_is_copied():
+def test_an_ignored_file_of_a_context_counts_if_it_is_copied():
     dockerfile = 'FROM a\ncopy --chown=1 ./app \\\n *.ini /\nCOPY --from=b other /\nADD ["/${DIR}.d", "/etc"]'
     paths = ["app/local.py", "a.ini", "conf.d/key", "other/key", "app/node_modules/a", "etc"]
     assert [path for path in paths if may_be_setting(path, copied_patterns(dockerfile))] == paths[:3]
-    assert may_be_setting("key", copied_patterns("COPY . ."))
+    for dockerfile in ("COPY . .", "RUN --mount=target=. make", "RUN --mount=type=bind,source=a/key,target=/k make"):
+        assert may_be_setting("a/", copied_patterns(dockerfile))
+    assert not may_be_setting("key", copied_patterns("RUN --mount=type=cache,target=/a --mount=from=b,target=/b make"))
+    assert not may_be_setting("compose.override.yaml", ["."])
     assert [is_harmful(loss) for loss in context_losses(KEY, LocalFiles(having("")), OTHER)] == [REFUSE]
     assert not list(context_losses(DRAFT, LocalFiles(having("")), OWN))
 
@@ -148,7 +161,7 @@ def test_a_list_without_folders_stays_small_too():
 
 def test_leftovers():
     paths = ["a/__pycache__/b.pyc", ".a.swp", "a/settings.py"]
-    assert list(map(files.is_leftover, paths)) == [True, True, False]
+    assert list(map(is_leftover, paths)) == [True, True, False]
 
 
 @pytest.mark.parametrize("max_characters", [0, 100, 700, 3000, 10**6])
@@ -187,7 +200,7 @@ def test_a_release_without_sources_is_recorded_anew_if_a_clone_would_lack_someth
 
 @pytest.mark.parametrize(
     ("count", "comparison", "expected"),
-    [(3000, OTHER, []), (2999, OTHER, [REFUSE]), (2999, LATER, [REFUSE]), (1, LATER, [REFUSE]), (1, OWN, [MENTION])],
+    [(3000, OTHER, []), (2999, OTHER, [REFUSE]), (2999, LATER, [REFUSE]), (1, LATER, [REFUSE]), (1, OWN, [])],
 )
 def test_a_folder_that_is_too_large_to_be_listed_is_counted(count, comparison, expected):
     paths = [f"m/media/a-picture-with-a-long-name-{number}.jpg" for number in range(3000)]

@@ -10,7 +10,7 @@ from shoal.core.losses.variables import LocalVariables, lacking_variables, varia
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease, ProjectOrigin
 
-MENTION, REFUSE = False, True
+REFUSE = True
 OR_REMOVE = "a, or use `shoal service rm worker`"
 
 
@@ -93,7 +93,7 @@ def test_another_project():
         (LocalVariables(shortened=["UNRECORDED"]), [REFUSE]),
         (LocalVariables(defaulted=["KEY"]), [REFUSE]),
         (LocalVariables(empty=["KEY"]), [REFUSE]),
-        (LocalVariables(unset=["KEY"], own=["KEY"]), [MENTION]),
+        (LocalVariables(unset=["KEY"], own=["KEY"]), []),
         (LocalVariables(shortened=["ALWAYS_UNSET"], defaulted=["KEY"], given=["KEY"]), []),
     ],
 )
@@ -109,8 +109,7 @@ def test_variables(here, expected):
 
 def test_a_script_may_generate_its_file_under_another_name_each_time():
     live = LiveRelease(origin=origin("-c generated1"), sources=ReleaseSources())
-    (loss,) = inputs.compose_file_losses(live, origin("-c generated2"), (), is_same_sender=True)
-    assert is_harmful(loss) == MENTION
+    assert not list(inputs.compose_file_losses(live, origin("-c generated2"), (), is_same_sender=True))
 
 
 def test_a_committed_variable_is_lost_if_its_file_is_not_read():

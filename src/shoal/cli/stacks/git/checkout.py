@@ -79,9 +79,18 @@ def pathspecs(folder: Path, named_paths: Iterable[str]) -> list[str]:
 def _repository(folder: Path) -> str:
     """Return the first commit and the folder, which all clones share. A shallow one doesn't know that commit."""
     place = ask_git(folder, "rev-parse", "--is-shallow-repository", "--show-prefix") or ""
-    is_shallow, _, prefix = place.strip().partition("\n")
+    shallowness, _, prefix = place.strip().partition("\n")
     first_commit = (ask_git(folder, "rev-list", "--first-parent", "--max-parents=0", "HEAD") or "").strip()
-    return f"{first_commit}:{prefix}" if first_commit and is_shallow == "false" else ""
+    return f"{first_commit}:{prefix}" if first_commit and shallowness == "false" else ""
+
+
+def is_shallow(folder: Path) -> bool:
+    return ask_git(folder, "rev-parse", "--is-shallow-repository") == "true\n"
+
+
+def is_commit_id(text: str) -> bool:
+    """Any client may have stored the text, and git must not take it for an option."""
+    return bool(text) and set(text) <= set("0123456789abcdef")
 
 
 def unanswered_commands(folder: Path) -> list[str]:

@@ -24,6 +24,7 @@ from shoal.cli.stacks.losses.git_history import (
     renamed_since,
     sender_id,
 )
+from shoal.cli.stacks.losses.git_hotfixes import read_recent_commits
 from shoal.cli.stacks.losses.local_files import (
     files_of_contexts,
     files_of_mount,
@@ -100,7 +101,7 @@ class ReleaseComparison:
         self._deployed = live.sources or ReleaseSources()
         self._checkout = read_checkout(project.directory, paths_of(project))
         self._origin = origin_of(project, self._checkout)
-        self._history, self._checkout_id = read_history(project, live), checkout_id(project)
+        self._history = read_history(project, live)
         variables = read_variables(
             project,
             stack,
@@ -108,24 +109,24 @@ class ReleaseComparison:
             builds,
             lambda names: unused_variables(selection, project.stored, stack.name, names & set(live.inputs)),
         )
-        self._sender = sender_id(project)
-        self._is_same_sender = self._sender == (self._deployed.sender or self._deployed.checkout_id)
-        self._is_same_checkout = bool(self._checkout_id) and self._checkout_id == self._deployed.checkout_id
+        # without git, nothing shows that it is another commit
+        is_same_commit = not live.commit or self._checkout.commit in ("", live.commit)
+        self._relation = files.Comparison(live, sender_id(project), is_same_commit)
 
         named_files = selection.env_files or _split(os.environ.get("COMPOSE_ENV_FILES", ""))
         self._env_files = tuple(map(self._name_of, named_files))
         self._profiles = tuple(selection.profiles or _split(project.variables.get("COMPOSE_PROFILES", "")))
         self._read_files = [self._name_of(path) for path in project.files if path != "-"]
         has_env_file = bool(self._env_files) or ".env" in self._read_files
-        is_own = self._is_same_checkout and has_env_file and self._sender == self._checkout_id
+        is_own = self._relation.is_own and has_env_file
         own = {*(self._deployed.variables_from_files if is_own else ()), *meant_without_value(project)}
         self._variables = variables._replace(own=own)
         self._replaced_files = set(map(self._name_of, project.replaced_files))
         # from here on, the live release's files have the names that they have in this checkout
         self.live = inputs.with_renamed_files(live, self._new_names())
         self._deployed = self.live.sources or ReleaseSources()
-        self._payload_files = set(map(self._name_of, payload_sources(project, "file")))
-        self._settings = files_of_settings(project, {*self._read_files, *self._payload_files})
+        payload_files = map(self._name_of, payload_sources(project, "file"))
+        self._settings = files_of_settings(project, {*self._read_files, *payload_files})
         if project.stored is not None:
             # `_left_out_env_files` judges the named ones
             env_files = self._replaced_files.union(self._deployed.env_files)
@@ -191,8 +192,8 @@ class ReleaseComparison:
         is_from_elsewhere = inputs.is_other_project(live, self._origin) and not is_stack_named
         if is_from_elsewhere and not has_project_moved(self._project, live):
             return [inputs.project_loss(self._stack.name, live)]
-        present = self._on_disk(live.origin.files)
-        found = [*inputs.compose_file_losses(live, self._origin, present, is_same_sender=self._is_same_sender)]
+        present, is_same_sender = self._on_disk(live.origin.files), self._relation.is_same_sender
+        found = [*inputs.compose_file_losses(live, self._origin, present, is_same_sender=is_same_sender)]
         env_files = self._left_out_env_files()
         if env_files and not self._takes_all_from_environment():
             found.append(inputs.env_file_loss(live, env_files))
@@ -208,7 +209,7 @@ class ReleaseComparison:
         found += commit_losses(live, self._history)
         return found
 
-    def _lacking_variables(self) -> dict[str, str]:
+    def _lacking_variables(self) -> set[str]:
         return lacking_variables(self.live, self._variables, reads_committed_files=not self._lacks_committed_settings())
 
     def origins(self) -> ValueOrigins:
@@ -225,8 +226,9 @@ class ReleaseComparison:
             ],
             deployed_from_files=deployed.variables_by_file,
         )
-        is_clone = self._sender == self._checkout_id
-        return ValueOrigins(sender=self._sender, is_clone=is_clone, by_key=origins_by_key(project, self._stack, facts))
+        sender = self._relation.sender
+        is_clone = sender == checkout_id(project)
+        return ValueOrigins(sender=sender, is_clone=is_clone, by_key=origins_by_key(project, self._stack, facts))
 
     def _committed_settings(self) -> set[str]:
         return set(self._settings.git_ids or ()) - self._settings.files.edits.keys()
@@ -238,15 +240,11 @@ class ReleaseComparison:
     def _on_disk(self, names: Iterable[str]) -> set[str]:
         return {name for name in names if on_disk(self._project, name).is_file()}
 
-    def _is_same_commit(self) -> bool:
-        """Without git, nothing shows that it is another one."""
-        return not self.live.commit or self._checkout.commit in ("", self.live.commit)
-
     def _lacks_committed_settings(self) -> bool:
         """A copy by `cp *` has no `.env`, although no commit has removed it."""
         committed = set(self._deployed.committed_files)
         is_replaced = not committed.isdisjoint(self._replaced_files)
-        return is_replaced or (self._is_same_commit() and self._on_disk(committed) != committed)
+        return is_replaced or (self._relation.is_same_commit and self._on_disk(committed) != committed)
 
     def _left_out_env_files(self) -> list[str]:
         # `--env-file .env` only names the default
@@ -262,35 +260,26 @@ class ReleaseComparison:
     def _file_losses(self) -> Iterator[Effect]:
         """Compare each mount, each build context and the settings: `before` is what is live, `here` this checkout."""
         deployed, live = self._deployed, self.live
-        known = self._deployed_mounts
-        mounts = [(name, known[name], here) for name, here in self._mounts.items() if name in known]
-        others = [(deployed.contexts[name], here) for name, here in self._contexts.items() if name in deployed.contexts]
-        others.append((deployed.settings, self._settings))
-        pairs = [*((before, here) for _, before, here in mounts), *others]
-        has_local_files = any(before.ignored or before.untracked or before.edits for before, _ in pairs)
-        comparison = files.Comparison(
-            live,
-            is_same_checkout=self._is_same_checkout,
-            is_same_commit=self._is_same_commit(),
-            is_same_sender=self._is_same_sender,
-            committed_since=committed_since(self._project, live.commit) if has_local_files else {},
-        )
-        unfetched, edits = dict[str, str](), dict[str, str]()
+        nothing = SourceFiles()
+        mounts = [(name, self._deployed_mounts.get(name, nothing), here) for name, here in self._mounts.items()]
+        contexts = [(deployed.contexts.get(name, nothing), here) for name, here in self._contexts.items()]
+        pairs = [*((before, here) for _, before, here in mounts), *contexts, (deployed.settings, self._settings)]
+        comparison = self._relation
+        if any(before.ignored or before.untracked or before.edits for before, _ in pairs):
+            comparison = comparison._replace(committed_since=committed_since(self._project, live.commit))
+        unfetched, edits = dict[str, str](), set[str]()
         for before, here in pairs:
             unfetched |= files.unfetched_files(before, here)
+            edits.update(files.undone_edits(before, here, comparison))
         yield from files.unfetched_losses(unfetched)
-        for before, here in others:
-            edits |= files.undone_edits(before, here, comparison, is_mount=False)
+        for before, here in contexts:
             yield from context_losses(before, here, comparison)
         for name, before, here in mounts:
-            edits |= files.undone_edits(before, here, comparison, is_mount=True)
             yield from files.mount_losses(name, before, here, comparison)
-        # tasks get the file of a secret or a config just as they get a mounted one
-        settings_edits = files.undone_edits(deployed.settings, self._settings, comparison, is_mount=True)
-        edits |= {path: evidence for path, evidence in settings_edits.items() if path in self._payload_files}
         for name in self._missing_mounts():
             yield files.missing_mount_loss(name, live)
-        yield from files.edit_losses(edits, live)
+        if edits:
+            yield files.edit_loss(edits, live)
 
     def file_changes(self) -> dict[str, FileChanges]:
         """Return the changed files of each mount whose deployed files are known."""
@@ -318,12 +307,12 @@ class ReleaseComparison:
             in_those_files = committed_variables(project, self._read_files, committed_files)
             from_commit = tuple(name for name in in_those_files if name in deployed.committed_variables)
         sources = ReleaseSources(
-            checkout_id=self._checkout_id,
-            sender=self._sender,
+            sender=self._relation.sender,
             committed_at_seconds=self._history.committed_at_seconds,
             tree=next(iter(self._history.trees), ""),
             project_commit=self._history.project_commit,
             ancestors=ancestors_to_store(self.live, self._history),
+            recent_commits=read_recent_commits(resolved(project.directory)),
             env_files=deployed.env_files if stands_in_for_files else tuple(env_files),
             profiles=self._profiles,
             committed_files=tuple(sorted(committed_files.intersection(self._read_files))),

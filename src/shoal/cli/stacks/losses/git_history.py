@@ -15,9 +15,10 @@ from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path
 
-from shoal.cli.stacks.git.checkout import ask_git, paths_of, pathspecs, resolved
+from shoal.cli.stacks.git.checkout import ask_git, is_commit_id, is_shallow, paths_of, pathspecs, resolved
 from shoal.cli.stacks.git.work_trees import work_tree_of
 from shoal.cli.stacks.losses.git_files import project_path
+from shoal.cli.stacks.losses.git_hotfixes import judged_by_files
 from shoal.compose.loading.project import Project
 from shoal.core.losses.commits import MAX_ANCESTORS, History, short_id
 from shoal.model.deployments import LiveRelease
@@ -41,7 +42,6 @@ def read_history(project: Project, live: LiveRelease) -> History:
         commits.append(short_id(lines[0]))
         parents += [short_id(line.split()[1]) for line in lines if line.startswith("parent ")]
     committed_at = _COMMITTED_AT.search("\n".join(headers[0]))
-    is_shallow = ask_git(folder, "rev-parse", "--is-shallow-repository") == "true\n"
     only = pathspecs(folder, paths_of(project))
     history = History(
         project_commit=(ask_git(folder, "rev-list", "-1", "HEAD", "--", *only) or "").strip(),
@@ -49,7 +49,7 @@ def read_history(project: Project, live: LiveRelease) -> History:
         trees=[lines[1].removeprefix("tree ") for lines in headers],
         committed_at_seconds=int(committed_at[1]) if committed_at else 0,
         ancestors=list(dict.fromkeys(parents)),
-        cut_at=sorted(set(parents) - set(commits)) if is_shallow else (),
+        cut_at=sorted(set(parents) - set(commits)) if is_shallow(folder) else (),
     )
     if live.commit == history.commit:
         return history
@@ -57,7 +57,7 @@ def read_history(project: Project, live: LiveRelease) -> History:
     if live.sources is not None:
         # in a monorepo, this checkout needn't have the commits of other projects
         live_commits.append(live.sources.project_commit)
-    for commit in filter(_is_commit_id, live_commits):
+    for commit in filter(is_commit_id, live_commits):
         lacking = _lacking_commits(folder, commit, only)
         if lacking is None:
             continue
@@ -65,8 +65,9 @@ def read_history(project: Project, live: LiveRelease) -> History:
             amended = _as_amended(folder, commit)
             if amended != commit and _lacking_commits(folder, amended, only) == []:
                 lacking = []
-        return history._replace(lacking=lacking)
-    return history
+        history = history._replace(lacking=lacking)
+        break
+    return history if history.lacking == [] else judged_by_files(folder, live, history)
 
 
 def _as_amended(folder: Path, commit: str) -> str:
@@ -77,11 +78,6 @@ def _as_amended(folder: Path, commit: str) -> str:
         if before == commit and action.startswith("commit (amend):"):
             commit = after
     return commit
-
-
-def _is_commit_id(text: str) -> bool:
-    """Any client may have stored the text, and git must not take it for an option."""
-    return bool(text) and set(text) <= set("0123456789abcdef")
 
 
 def _lacking_commits(folder: Path, live_commit: str, only: Sequence[str]) -> list[str] | None:
@@ -118,7 +114,7 @@ def committed_since(project: Project, live_commit: str) -> dict[str, set[str]]:
     """Return, by paths in the project, git's ids of what the commits after the live one have put there."""
     folder = resolved(project.directory)
     tree = work_tree_of(folder)
-    if tree is None or not _is_commit_id(live_commit):
+    if tree is None or not is_commit_id(live_commit):
         return {}
     output = ask_git(folder, *_RAW_LOG, f"{live_commit}..HEAD", "--", *pathspecs(folder, paths_of(project)))
     found: dict[str, set[str]] = {}
@@ -131,7 +127,7 @@ def renamed_since(project: Project, live_commit: str) -> dict[str, str]:
     """Return the new paths in the project of the files that have been renamed since the live commit."""
     folder = resolved(project.directory)
     tree = work_tree_of(folder)
-    if tree is None or not _is_commit_id(live_commit):
+    if tree is None or not is_commit_id(live_commit):
         return {}
     renames = ("diff-tree", "-r", "-z", "--find-renames", "--diff-filter=R", "--name-status", live_commit, "HEAD")
     fields = (ask_git(tree.top, *renames, "--") or "").split("\0")
@@ -148,7 +144,7 @@ def _from_folder(folder: Path, path: Path) -> str:
 
 def has_project_moved(project: Project, live: LiveRelease) -> bool:
     """Whether commits have taken the live Compose file away from the folder that is on record."""
-    if not _is_commit_id(live.commit) or not live.origin.files:
+    if not is_commit_id(live.commit) or not live.origin.files:
         return False
     folder = resolved(project.directory)
     file = posixpath.normpath(posixpath.join(live.origin.repository.partition(":")[2], live.origin.files[0]))

@@ -22,8 +22,9 @@ from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.paths import is_remote
 from shoal.compose.loading.project import Project
 from shoal.core.build.ignore import IgnoreRules, Verdict
-from shoal.core.losses.contexts import copied_patterns, may_be_setting
-from shoal.core.losses.files import LFS, LocalFiles, is_leftover
+from shoal.core.losses.contexts import copied_patterns, is_copied, may_be_setting
+from shoal.core.losses.files import LFS, LocalFiles
+from shoal.core.losses.generated import is_leftover
 from shoal.core.losses.listings import DIGEST_CHARACTERS, entry_for, folders_around, with_folders
 from shoal.core.project_files.merging import winner_of
 from shoal.core.project_files.repositories import is_git_name
@@ -62,7 +63,7 @@ def files_of_mount(project: Project, name: str, content: MountContent, deployed:
     if git is not None:
         ignored, untracked = _outside_git(name, digests, git)
         files = replace(_source_files(digests, git, pointers, ignored, untracked), withheld=withheld)
-        return LocalFiles(files, git.ids, given_up, is_missing=not root.exists())
+        return LocalFiles(files, git.ids, given_up, _left_out(name, content, files), is_missing=not root.exists())
     # a copy without its repository doesn't make these files any less local
     present = with_folders(digests)
     ignored = [path for path in deployed.ignored if path in present]
@@ -72,7 +73,17 @@ def files_of_mount(project: Project, name: str, content: MountContent, deployed:
         if path in digests and digests[path] == deployed.digests.get(path):
             edits[path] = edit
     files = replace(_source_files(digests, None, pointers, ignored, untracked), edits=edits, withheld=withheld)
-    return LocalFiles(files, None, given_up, is_missing=not root.exists())
+    return LocalFiles(files, None, given_up, _left_out(name, content, files), is_missing=not root.exists())
+
+
+def _left_out(name: str, content: MountContent, files: SourceFiles) -> set[str]:
+    """Return the unfetched paths that the Compose file omits, or leaves to the node."""
+    found = set()
+    for path in files.unfetched:
+        inner = _inner_path(name, path)
+        if winner_of(inner, content.winners) == NODE or any(_is_within(inner, outer) for outer in content.withheld):
+            found.add(path)
+    return found
 
 
 def _source_files(
@@ -116,11 +127,9 @@ def _outside_git(name: str, paths: Collection[str], git: GitFiles) -> tuple[list
 
 def _given_up(name: str, content: MountContent, deployed: SourceFiles, withheld: Collection[str]) -> set[str]:
     """Return the deployed paths whose absence is no accident of this checkout."""
-    found = set(filter(is_leftover, deployed.digests))
     on_purpose = {*withheld, *(f"{path}/" for path in withheld)}
-    found.update(
-        path for path in (*deployed.digests, *deployed.ignored, *deployed.untracked) if entry_for(path, on_purpose)
-    )
+    deployed_paths = (*deployed.digests, *deployed.ignored, *deployed.untracked)
+    found = {path for path in deployed_paths if entry_for(path, on_purpose)}
     # such a folder may have had nothing else
     found.update(folder for path in withheld for folder in folders_around(path))
     if content.forced is None:
@@ -173,7 +182,10 @@ def files_of_contexts(
                 rules.setdefault(name, []).append(own_rules)
                 if context == build.context:
                     text = build.dockerfile or read_user_text(dockerfile)
-                    copied.setdefault(name, []).extend(copied_patterns(text))
+                    own_path = Path(os.path.relpath(dockerfile, root)).as_posix()
+                    copied.setdefault(name, []).extend([own_path, *copied_patterns(text)])
+                else:
+                    copied.setdefault(name, []).append(".")
     for name, ignore_rules in rules.items():
         context_rules = _ContextRules(name, ignore_rules, copied.get(name, []), settings)
         with suppress(OSError):
@@ -201,9 +213,13 @@ class _ContextRules(NamedTuple):
                 return True
         return False
 
+    def is_copied(self, path: str) -> bool:
+        return is_copied(_inner_path(self.name, path), self.copied)
+
     def may_need(self, path: str) -> bool:
         """Decide about a path that git doesn't have."""
-        return path not in self.settings and may_be_setting(_inner_path(self.name, path), self.copied)
+        slash = "/" if path.endswith("/") else ""
+        return path not in self.settings and may_be_setting(_inner_path(self.name, path) + slash, self.copied)
 
 
 def names_in_project(project: Project) -> set[str]:
@@ -231,11 +247,15 @@ def _files_of_context(project: Project, rules: _ContextRules, deployed: SourceFi
         git.unfetched = {path: why for path, why in git.unfetched.items() if rules.is_sent(path)}
         ignored, untracked = _outside_git(name, files, git)
     pointers = [path for path, file in files.items() if _is_pointer(Path(file))]
-    outside_git = (*deployed.ignored, *deployed.untracked)
-    known = (*deployed.digests, *outside_git) if outside_git else ()
-    given_up = {path for path in known if is_leftover(path) or not rules.is_sent(path)}
+    outside_git = {*deployed.ignored, *deployed.untracked}
+    deployed_local = (path for path in (*deployed.digests, *outside_git) if entry_for(path, outside_git))
+    given_up = {path for path in deployed_local if not (rules.may_need(path) and rules.is_sent(path))}
+    # a folder may have had nothing else
+    given_up |= with_folders(given_up) - with_folders(deployed.digests.keys() - given_up)
+    given_up.update(path for path in deployed.edits if not (rules.is_copied(path) and rules.is_sent(path)))
     source_files = _source_files(dict.fromkeys(files, ""), git, pointers, ignored, untracked)
-    return LocalFiles(source_files, None if git is None else git.ids, given_up)
+    unneeded = {path for path in source_files.unfetched if not rules.is_copied(path)}
+    return LocalFiles(source_files, None if git is None else git.ids, given_up, unneeded)
 
 
 def files_of_settings(project: Project, names: Iterable[str]) -> LocalFiles:

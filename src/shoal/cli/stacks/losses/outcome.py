@@ -48,4 +48,5 @@ def failed_comparison(reason: str) -> Effect:
 
 def _without_checkout(sources: ReleaseSources) -> ReleaseSources:
     """The next deployment must still have the files and variables of the last one that is known."""
-    return replace(sources, checkout_id="", sender="", committed_at_seconds=0, tree="", project_commit="", ancestors=())
+    anonymous = replace(sources, committed_at_seconds=0, tree="", project_commit="", ancestors=(), recent_commits=())
+    return replace(anonymous, checkout_id="", sender="")
