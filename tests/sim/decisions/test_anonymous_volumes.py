@@ -218,7 +218,7 @@ def test_other_storage_at_that_path_is_a_loss(swarm, volumes):
     deploy(swarm, app=app(1), other=other)
     write(swarm)
     plan = deploy(swarm, "--dry-run", fails=None, app=app(2, ON_WORKERS, volumes), other=other)
-    assert "loses the data of shop_app" in plan
+    assert "would lose the data of shop_app" in plan
     assert rows(swarm) == ROWS
 
 

@@ -237,8 +237,8 @@ def test_the_open_port_is_named_within_seconds(swarm):
 )
 def test_a_clone_without_its_env_file_empties_nothing(swarm, use, is_recorded):
     Path(".env").write_text("PASSWORD=hunter2\n")
-    worker = {"image": "busybox", "labels": {"a": "${NEVER_SET}"}, **use}
-    deploy(swarm, worker=worker)
+    worker = {"image": "busybox", "entrypoint": "start ${NEVER_SET}", **use}
+    deploy(swarm, "--accept-losses", worker=worker)
     if not is_recorded:
         Client().delete("/shoal/stacks/shop/deployments")
     Path(".env").unlink()
@@ -249,7 +249,7 @@ def test_a_clone_without_its_env_file_empties_nothing(swarm, use, is_recorded):
     assert "NEVER_SET" not in refusal
     assert not swarm.journal
     Path(".env").write_text("PASSWORD=\n")
-    deploy(swarm, worker=worker)
+    deploy(swarm, "--accept-losses", worker=worker)
 
 
 def test_names_inside_a_project(swarm):

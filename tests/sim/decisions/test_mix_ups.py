@@ -66,10 +66,10 @@ def test_only_another_project_of_the_same_name_is_refused(swarm, monkeypatch, ma
     monkeypatch.chdir("ours")
     deploy(swarm, web=service(1))
     monkeypatch.chdir(f"../{folder}")
-    deploy(swarm, fails=is_refused, web=service(2))
-    assert releases_of(swarm, "web") == [1 if is_refused else 2]
-    deploy(swarm, "shop", web=service(3))
-    deploy(swarm, web=service(4))
+    deploy(swarm, fails=is_refused, web=service(1), worker=service(2))
+    assert releases_of(swarm, "worker") == ([] if is_refused else [2])
+    deploy(swarm, "shop", web=service(1), worker=service(3))
+    deploy(swarm, web=service(1), worker=service(4))
 
 
 def test_a_shallow_clone_leaves_the_stack_guarded_even_if_the_project_has_moved(swarm, monkeypatch):

@@ -122,7 +122,7 @@ def test_explicit_settings_replace_the_default(swarm):
     deploy(swarm, db=database())
     deploy(swarm, db=database(labels={"shoal.stateful.failover": "20s"}))
     assert lease_of(swarm) == "20s"
-    assert "loses its lease" in deploy(swarm, db=database())
+    assert "loses its lease" in deploy(swarm, "deploy --accept-losses", db=database())
     assert risks(swarm) == ["shop_db"]
 
 
@@ -212,7 +212,7 @@ def test_a_lease_can_be_added_while_an_earlier_host_is_still_dead(swarm):
 @pytest.mark.parametrize("command", ["deploy", STACK_DEPLOY])
 def test_a_shutdown_starts_no_task_beside_the_writer(swarm, command):
     witness = Witness(swarm)
-    deploy(swarm, command, db=database(ports=["5432:5432"], variables=["PORT=5432"]))
+    deploy(swarm, command, db=database(ports=["0.0.0.0:5432:5432"], variables=["PORT=5432"]))
     (host,) = writers(swarm)
     host.shut_down()
     until_replaced(swarm, host)
@@ -291,7 +291,7 @@ def test_another_stack_gets_no_second_server_on_the_same_export(swarm):
 
 def test_waiting_for_the_host_ends_the_default_lease_and_more_replicas_do_not(swarm):
     deploy(swarm, db=database())
-    assert "has had one writer" in deploy(swarm, db=database(deploy={"replicas": 2}))
+    assert "has had one writer" in deploy(swarm, "deploy --accept-losses", db=database(deploy={"replicas": 2}))
     deploy(swarm, db=database())
     assert lease_of(swarm) == "60s"
     swarm.shoal("service update --stateful shop_db")
@@ -346,7 +346,7 @@ def test_a_service_that_is_renamed_with_its_volume_never_runs_beside_the_old_one
     assert "two writers" in deploy_project(swarm, "shop", renamed, {"pgdata": NFS})
     beside_old = []
     swarm.world.witness.started = lambda run: beside_old.append(bool(swarm.places("shop_db")))
-    deploy_project(swarm, "shop", renamed, {"pgdata": NFS}, "--prune")
+    deploy_project(swarm, "shop", renamed, {"pgdata": NFS}, "--prune --accept-losses")
     assert beside_old == [False]
 
 

@@ -130,6 +130,7 @@ def a_site_with_uploads_is_rolled_back_and_fixed(company):
 
 @ordinary
 def one_service_is_rolled_back_and_fixed(company):
+    company.web["environment"]["FEATURE"] = "on"
     company.push({"Dockerfile": "release 2"})
     company.script("service rollback shop_web")
     company.push({"Dockerfile": "release 3"})

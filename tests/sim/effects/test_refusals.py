@@ -41,6 +41,19 @@ def test_a_hotfix_does_not_go_with_a_scaling(company):
     assert "has changed by hand in shop_web" in company.push(fails=True)
 
 
+def test_an_image_that_was_set_by_hand_is_a_hotfix(company, images):
+    images.build("hotfix", "hotfix 1", by_hand=True)
+    company.by_hand("service update --image hotfix shop_web")
+    assert "has changed by hand in shop_web" in company.push({"Dockerfile": "release 2"}, fails=True)
+
+
+def test_a_retried_job_does_not_undo_the_rollback_of_a_service(company):
+    company.web["environment"]["FEATURE"] = "on"
+    company.push({"Dockerfile": "release 2"})
+    company.by_hand("service rollback shop_web")
+    assert "has changed by hand in shop_web" in company.script("deploy", fails=True)
+
+
 def test_a_database_does_not_return_to_a_tag_that_has_moved_meanwhile(company, images):
     for tag, content in (("postgres:15", "15.1"), ("postgres:17", "17.1"), ("postgres:15", "15.2")):
         images.build(tag, content, by_hand=True)

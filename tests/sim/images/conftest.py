@@ -30,7 +30,7 @@ class Shop:
         Path("Dockerfile").write_text(f"web {self.last}")
         self.registry.push(API, f"api {self.last}")
         self.write()
-        return self.swarm.shoal("deploy")
+        return self.swarm.shoal("deploy", fails=not self.registry.is_up)
 
     def build(self, _client, group):
         self.builder.build(group[0].image, Path("Dockerfile").read_text(), is_of_deployment=True)

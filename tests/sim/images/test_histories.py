@@ -58,7 +58,7 @@ class History:
         self.swarm.switch_on(host)
 
     def roll_back(self):
-        if len(self.releases) > 1:
+        if len(self.releases) > 1 and not self.deployments()[0]["Note"]:
             self.swarm.shoal("rollback")
             self.note(self.releases[int(self.deployments()[0]["Note"].split()[-1])])
 

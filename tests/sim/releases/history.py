@@ -137,7 +137,7 @@ class History:
         before, facts = self._sight(), facts_of(swarm)
         skip = self.chance.randrange(8)
         with at_request(".*/(deployments|update)" if mishap else "$^", mishap, skip, lasts=mishap is _lose_client):
-            printed = self._run_marked("deploy", fails=None if flaws or mishap else False)
+            printed = self._run_marked("deploy --accept-losses", fails=None if flaws or mishap else False)
         self.image_by_hand, self.is_deployed_as_written = "", False
         path = "/shoal/stacks/shop/deployments"
         swarm.until(lambda: all(each["Outcome"] != "running" for each in swarm.get(path)))
@@ -223,10 +223,10 @@ class History:
         if not targets:
             return
         known = self._deployments()[0]
-        is_plain = known["Outcome"] == "live" and len(self.shop.live_numbers) == known["Number"]
+        is_plain = known["Outcome"] == "live" and len(self.shop.live_numbers) == known["Number"] and not known["Note"]
         flag = "" if is_plain else f"--to {self.chance.choice(targets)}"
         facts = facts_of(self.swarm)
-        printed = self._run_marked(f"rollback {flag}")
+        printed = self._run_marked(f"rollback --accept-losses {flag}")
         self.swarm.until(lambda: self._deployments()[0]["Outcome"] != "running")
         self._check_was_named(facts, printed)
         number = self._deployments()[0]["Number"]

@@ -314,7 +314,7 @@ def test_removing_one_of_several_users_loses_nothing(swarm):
     deploy(swarm, web=web(1), worker=worker(1))
     assert "loses" not in deploy(swarm, "--dry-run --prune", web=web(1))
     successor = worker(1, volumes=["/srv/new:/data"])
-    assert "loses" in deploy(swarm, "--dry-run --prune", web=web(1), jobs=successor, fails=None)
+    assert "would lose" in deploy(swarm, "--dry-run --prune", web=web(1), jobs=successor, fails=None)
 
 
 @pytest.mark.parametrize(
@@ -367,7 +367,7 @@ def test_random_histories_with_volumes_of_every_kind(swarm, seed):
         before = running()
         write(release, {culprit: flaw})
         with watching(swarm) as seen:
-            swarm.shoal("deploy --resolve-image never", fails=bool(culprit))
+            swarm.shoal("deploy --resolve-image never --accept-losses", fails=bool(culprit))
         swarm.pass_seconds(3)
         after = running()
         assert flaw == "crash:0.3" or all(releases for _, releases in seen)

@@ -111,7 +111,7 @@ def test_the_board_says_whether_a_completed_migration_runs_again(begin, swarm):
     assert "again:" not in swarm.shoal("deploy")
     history.volume = "other"
     history.write({})
-    assert "shop_db gets other data" in swarm.shoal("deploy")
+    assert "shop_db gets other data" in swarm.shoal("deploy --accept-losses")
     assert len(history.runs_of("migrate")) == 3
 
 
@@ -127,7 +127,7 @@ def test_a_change_of_the_image_alone_goes_back_for_a_job_with_a_registry_in_its_
 def test_a_job_that_is_rolled_back_by_itself_keeps_its_earlier_secret(begin, swarm, mode):
     history = begin(job_mode=mode, folder_users=("web",))
     history.release()
-    swarm.shoal(f"service rollback --detach shop_{JOB}")
+    swarm.shoal(f"service rollback --detach --accept-losses shop_{JOB}")
     history.shop.changed_by_hand(JOB, image="image 1", variable="1", secret="secret 1")
     history.check()
 
@@ -135,7 +135,9 @@ def test_a_job_that_is_rolled_back_by_itself_keeps_its_earlier_secret(begin, swa
 def test_the_rollback_of_one_service_says_what_it_mixes_and_a_deployment_mends_the_folder(begin, swarm):
     history = begin(folder_users=("web", "worker"))
     history.release()
-    assert "./app gets its earlier files for shop_web too" in swarm.shoal("service rollback shop_worker")
+    assert "./app gets its earlier files for shop_web too" in swarm.shoal(
+        "service rollback --accept-losses shop_worker"
+    )
     said = swarm.shoal("service update --no-resolve-image --env-add HOTFIX=1 shop_worker")
     assert "this update gives it the current data of secret shop_key" in said
     history.number -= 1
@@ -143,7 +145,7 @@ def test_the_rollback_of_one_service_says_what_it_mixes_and_a_deployment_mends_t
     assert files_of_web(history) == ["files 2"]
 
 
-@pytest.mark.parametrize("flags", ["", "--prune"])
+@pytest.mark.parametrize("flags", ["", "--prune --accept-losses"])
 def test_a_service_that_a_deployment_has_left_out_has_no_say_in_its_folder(begin, swarm, flags):
     history = begin(folder_users=("web", "worker"))
     deploy_edited(history, lambda services: services.pop("worker") and services.pop("proxy"))
@@ -151,7 +153,7 @@ def test_a_service_that_a_deployment_has_left_out_has_no_say_in_its_folder(begin
         deploy_edited(history, lambda services: services.pop("worker") and services.pop("proxy"), flags)
     else:
         history.release()
-    swarm.shoal("rollback --timeout 100s")
+    swarm.shoal("rollback --timeout 100s --accept-losses")
     assert (files_of_web(history), len(swarm.places("shop_worker"))) == (["files 2"], 1)
 
 
@@ -183,7 +185,7 @@ def test_nothing_waits_for_a_migration_that_the_undone_deployment_has_pruned(beg
 def test_a_migration_runs_again_after_its_release_or_its_volume_has_gone_back(begin, swarm):
     history = begin()
     history.release()
-    swarm.shoal("rollback")
+    swarm.shoal("rollback --accept-losses")
     assert "again: its release had been taken back" in swarm.shoal("deploy")
     swarm.shoal("service update --mount-add type=volume,source=shop_other,target=/data shop_db")
     history.volume = "other"
@@ -233,15 +235,15 @@ def test_an_unchanged_deployment_after_a_drain_is_not_what_a_rollback_undoes(beg
     history.release()
     swarm.shoal("node drain --wait h1")
     deploy_again(history)
-    swarm.shoal("rollback --timeout 100s")
+    swarm.shoal("rollback --timeout 100s --accept-losses")
     assert files_of_web(history) == first
 
 
 def test_a_migration_belongs_to_its_release_again_when_that_is_restored(begin, swarm):
     history = begin(tag="app")
     history.release()
-    swarm.shoal("rollback --timeout 100s")
-    swarm.shoal("rollback --timeout 100s --to 2")
+    swarm.shoal("rollback --timeout 100s --accept-losses")
+    swarm.shoal("rollback --timeout 100s --to 2 --accept-losses")
     before = count_runs(history)
     deploy_again(history)
     assert count_runs(history) == before

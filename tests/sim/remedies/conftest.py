@@ -53,10 +53,11 @@ class Reader:
             for command in commands_in(text):
                 parse(command)
 
-    def follow(self, words: str, content: str = "", **placeholders: str) -> None:
+    def follow(self, words: str, content: str = "", flags: str = "", **placeholders: str) -> None:
         """Run the command of the remedy that has these words."""
         (command,) = (each for each in commands_in(self.remedy) if words in each)
-        self._swarm.shoal(shlex.join(placeholders.get(word, word) for word in shlex.split(command)[1:]), content)
+        line = shlex.join(placeholders.get(word, word) for word in shlex.split(command)[1:])
+        self._swarm.shoal(f"{line} {flags}", content)
 
     def ends(self) -> None:
         """Wait until the finding or wait is over, and see that it stays away."""

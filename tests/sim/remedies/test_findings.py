@@ -391,7 +391,7 @@ def test_a_worker_that_an_undo_has_left_with_the_failed_release(swarm, reader):
     swarm.shoal("stack deploy --wait --resolve-image never shop", fails=True)
     swarm.shoal("rollback", fails=True)
     reader.finds("kept-release")
-    reader.follow("rollback --to")
+    reader.follow("rollback --to", flags="--accept-losses")
     reader.ends()
 
 

@@ -65,7 +65,9 @@ ACCIDENTS = {
     "a failed release": lambda swarm: deploy(
         swarm, volume=NFS, db=database(2, environment=["RELEASE=2", "FLAW=crash:1"]), fails=True
     ),
-    "more replicas": lambda swarm: deploy(swarm, volume=NFS, db=database(deploy={"replicas": 2})),
+    "more replicas": lambda swarm: deploy(
+        swarm, "deploy --accept-losses", volume=NFS, db=database(deploy={"replicas": 2})
+    ),
     "a removed label": lambda swarm: swarm.shoal("service update --label-rm shoal.stateful shop_db"),
     "a rollback to an ended wait": lambda swarm: [
         swarm.shoal(f"service {words} shop_db")
@@ -73,7 +75,7 @@ ACCIDENTS = {
     ],
     "a release after an ended wait": lambda swarm: [
         swarm.shoal("service update --stateful=false shop_db"),
-        deploy(swarm, volume=NFS, db=database(2)),
+        deploy(swarm, "deploy --accept-losses", volume=NFS, db=database(2)),
     ],
 }
 

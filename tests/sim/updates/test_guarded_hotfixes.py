@@ -9,7 +9,7 @@ from tests.sim.decisions.project import answers, deploy, site, write
 
 def stack_deploy(swarm, web):
     write(web=web)
-    swarm.shoal("stack deploy --resolve-image never --wait shop")
+    swarm.shoal("stack deploy --resolve-image never --wait --accept-losses shop")
 
 
 def survives_a_bad_hotfix(swarm):

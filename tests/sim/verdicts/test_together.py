@@ -91,11 +91,8 @@ def test_a_hotfix_of_a_migration_blocks_no_rollback(swarm):
         deploy(swarm, web=site(release, **MIGRATED), migrate=migration(1))
     swarm.shoal("service update -d --env-add X=1 shop_migrate")
     swarm.pass_seconds(20)
-    seen = []
-    for _ in range(3):
-        swarm.shoal("rollback")
-        seen.append(answers(swarm))
-    assert [1] in seen
+    swarm.shoal("rollback")
+    assert answers(swarm) == [1]
 
 
 @pytest.mark.parametrize("past", ["scaled to zero", "crashed", "just restarted"])

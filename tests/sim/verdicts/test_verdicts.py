@@ -78,7 +78,7 @@ def test_a_failed_deployment_leaves_what_it_lacks_as_it_was(swarm, flags):
 
 def test_a_rollback_brings_back_a_pruned_site_that_is_never_restarted(swarm):
     deploy(swarm, web=site(1, restart="no"), worker=service(1))
-    assert "Removing service shop_web" in deploy(swarm, "--prune", worker=service(1))
+    assert "Removing service shop_web" in deploy(swarm, "--prune --accept-losses", worker=service(1))
     assert answers(swarm) == []
     swarm.shoal("rollback")
     assert answers(swarm) == [1]
@@ -302,7 +302,7 @@ def test_a_rollback_begins_with_a_hotfix(swarm):
     swarm.shoal("service update --env-add FLAW=crash:1 shop_worker", fails=True)
     swarm.shoal("rollback")
     assert (releases_of(swarm, "worker"), alarms(swarm)) == ([2], [])
-    swarm.shoal("rollback")
+    swarm.shoal("rollback --to 1")
     assert (answers(swarm), releases_of(swarm, "worker")) == ([1], [1])
 
 

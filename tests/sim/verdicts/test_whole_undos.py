@@ -27,7 +27,7 @@ def test_a_rollback_after_maintenance_does_not_switch_the_site_off(swarm):
 def test_a_rollback_to_a_number_gives_that_release_or_names_the_hotfix(swarm):
     deploy(swarm, web=site(1))
     swarm.shoal("service update --env-add RELEASE=7 shop_web")
-    deploy(swarm, web=site(2))
+    deploy(swarm, "--accept-losses", web=site(2))
     printed = swarm.shoal("rollback --to 1", fails=None)
     assert answers(swarm) == [1] or "hotfix" in printed, (answers(swarm), verdict(printed))
 
@@ -44,12 +44,12 @@ def test_a_rollback_whose_site_crashes_before_the_verdict_is_not_live(swarm):
 @pytest.mark.parametrize("entrance", ["route", "port"])
 def test_a_site_whose_entrance_has_gone_with_a_failed_proxy_is_reported(swarm, entrance):
     front = site if entrance == "route" else published
-    deploy(swarm, app=front(1, **DATABASE))
+    deploy(swarm, "--accept-losses", app=front(1, **DATABASE))
     app = service(2, variables=["PORT=80", "LISTENS_IN=0.1"], **DATABASE)
     printed = deploy(swarm, app=app, proxy=front(2, "crash:1"), fails=True)
     assert "rollback --to 1" in verdict(printed)
     assert "half changed" in str(alarms(swarm))
-    swarm.shoal("rollback --to 1")
+    swarm.shoal("rollback --to 1 --accept-losses")
     ports = [port for found in swarm.get("/services") for port in found["Endpoint"].get("Ports") or ()]
     assert answers(swarm) if entrance == "route" else ports, (verdict(printed), alarms(swarm))
 

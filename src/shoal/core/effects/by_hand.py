@@ -47,6 +47,16 @@ def changes_by_hand(
     return ChangesByHand(lost=tuple(lost), authors=tuple(sorted({authors[name] for name in lost})))
 
 
+def moves_on_from_rollback(deployments: Sequence[StackDeployment], before: ServiceSpec, after: ServiceSpec) -> bool:
+    """Whether a service that was rolled back has just what its files once said, and now gets a release that is new."""
+    changes = [each.changes[before.name] for each in deployments if before.name in each.changes]
+    of_files = [change.before for change in changes if not change.had_manual_change]
+    of_files += [change.after for change in changes]
+    is_of_files = any(spec is not None and not changed_settings(spec, before) for spec in of_files)
+    withdrawn = changes[-1].after if changes else None
+    return is_of_files and withdrawn is not None and bool(changed_settings(withdrawn, after))
+
+
 def _as_deployed(
     deployments: Sequence[StackDeployment], revisions: Sequence[Revision], current: ServiceSpec
 ) -> tuple[ServiceSpec | None, int]:

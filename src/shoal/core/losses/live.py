@@ -6,7 +6,8 @@ from collections.abc import Iterable, Sequence
 
 from shoal.core.deployments import history
 from shoal.core.deployments.outcome import kept_servers
-from shoal.core.effects.by_hand import changes_by_hand
+from shoal.core.effects.by_hand import changes_by_hand, moves_on_from_rollback
+from shoal.core.orchestrate.phase import is_rollback
 from shoal.core.view import SwarmView
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace
@@ -81,6 +82,8 @@ def changed_by_hand(view: SwarmView, updates: Iterable[tuple[ServiceSpec, Servic
         assert service is not None, "the specs before are from this view"
         if stack not in histories:
             histories[stack] = history.history_of(view, stack)
+        if is_rollback(service) and moves_on_from_rollback(histories[stack], before, after):
+            continue
         if changes := changes_by_hand(histories[stack], view.revisions_of(service.id), before, after):
             found[before.name] = changes
     return found
