@@ -32,10 +32,12 @@ SOURCE = Path(shoal.__file__).parent
 _RECORD_MODULES = ("shoal.model.", "shoal.network.records", "shoal.network.names.messages")
 # Their structs are only sent, unless a stored one contains them.
 _MESSAGE_MODULES = (
+    "shoal.model.containers.image_lookups",
     "shoal.model.messages",
     "shoal.model.monitoring",
     "shoal.model.node_port",
     "shoal.model.relay",
+    "shoal.model.releases",
     "shoal.model.routes",
     "shoal.model.route_steps",
     "shoal.model.volumes.calls",

@@ -2,6 +2,7 @@
 
 import enum
 import os
+import re
 import subprocess
 import sys
 
@@ -23,6 +24,11 @@ UNUSED_BY_PREDECESSOR = {
     "field type=network-update ingress",
     "field type=open-session ingress_version",
 }
+# how the predecessor's command writes a deployment, which this release refuses
+STEPS_OF_ITS_DEPLOYMENTS = re.compile(
+    r"(field|record) (DeploymentStart|DeploymentEnd|DeploymentRequest|EndedWrites)\b.*|field \w+ has_shown_effects"
+    r"|route .*(/finish|/outdated-nodes|/sources|(secrets|configs)/\*/restore)|route POST /shoal/stacks/\*/deployments"
+)
 
 
 @pytest.fixture(scope="module")
@@ -47,7 +53,8 @@ def test_nothing_that_the_predecessor_uses_is_gone(today, tmp_path):
     search = "from tests.interface import entries; print(*entries(), sep='\\n')"
     environment = os.environ | {"PYTHONPATH": f"{tmp_path}/src:{interface.LIST.parents[1]}"}
     found = subprocess.check_output([sys.executable, "-c", search], env=environment, text=True)
-    assert set(found.splitlines()) - today == UNUSED_BY_PREDECESSOR
+    used = {entry for entry in found.splitlines() if not STEPS_OF_ITS_DEPLOYMENTS.fullmatch(entry)}
+    assert used - today == UNUSED_BY_PREDECESSOR
 
 
 def fields_of(record):

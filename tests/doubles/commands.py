@@ -87,9 +87,7 @@ class CommandedSwarm(ReleasingSwarm):
 
     def _judge_deployments(self) -> None:
         for last in last_deployments(self.view):
-            if actions := next_step(
-                self.view, last, SiteRequests(None, None, None), self.new_id, self.now_ns, has_client=True
-            ):
+            if actions := next_step(self.view, last, SiteRequests(None, None, None), self.new_id, self.now_ns):
                 self.apply(*actions)
 
     def shoal(self, *words: str) -> Outcome:

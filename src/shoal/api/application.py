@@ -35,8 +35,9 @@ if TYPE_CHECKING:
 _log = structlog.get_logger(__name__)
 
 MAX_BODY_BYTES = 4 << 20
-# a plan carries all services, secrets and configs of a stack at once
-MAX_PLAN_BYTES = 64 << 20
+# a release carries all services, secrets and configs of a stack at once
+MAX_RELEASE_BYTES = 64 << 20
+_RELEASE_PATH = re.compile(r"/shoal/stacks/[^/]+/release$")
 # as in Docker: URLs carry build arguments and whole Dockerfiles, and headers the credentials of all registries
 _HEADER_LIMITS = {"max_line_size": 1 << 20, "max_field_size": 1 << 20}
 _VERSION = re.compile(r"(\d+)\.(\d+)")
@@ -93,8 +94,8 @@ async def _add_headers(request: web.Request, response: web.StreamResponse) -> No
 @web.middleware
 async def _respond_to_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Turn exceptions into error responses in Docker's format."""
-    if request.path.endswith("/shoal/stacks/plan"):
-        request = request.clone(client_max_size=MAX_PLAN_BYTES)
+    if _RELEASE_PATH.search(request.path):
+        request = request.clone(client_max_size=MAX_RELEASE_BYTES)
     try:
         return await handler(request)
     except ShoalError as error:

@@ -6,14 +6,17 @@ If there is no leader, the request waits for an election.
 
 from __future__ import annotations
 
+from functools import wraps
+
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
-from shoal.api.requests import IS_FORWARDED
+from shoal.api.requests import IS_FORWARDED, read_view
 from shoal.api.routing import Handler
+from shoal.core.versions import check_upgraded
 from shoal.errors import Conflict, NotLeader
-from shoal.language.stack_labels import DEPLOYMENT_HEADER
-from shoal.model.deployments import ENDED_WRITES
+from shoal.language.predecessor import OLD_COMMAND
+from shoal.language.stack_labels import CHECKED_DEPLOYMENT, DEPLOYMENT_HEADER
 
 LEADER_HANDLERS: web.AppKey[set[Handler]] = web.AppKey("shoal_leader_handlers")
 
@@ -23,16 +26,20 @@ async def route_to_leader(request: web.Request, handler: Handler) -> web.StreamR
     """Forward requests for leader-only routes to the leader; handle all others here."""
     if request.match_info.handler not in request.app[LEADER_HANDLERS]:
         return await handler(request)
-    if DEPLOYMENT_HEADER in request.headers:
-        _check_may_write(request)
+    if request.headers.get(DEPLOYMENT_HEADER, "").startswith(CHECKED_DEPLOYMENT):
+        raise Conflict(OLD_COMMAND)
     return await run_on_leader(request, handler)
 
 
-def _check_may_write(request: web.Request) -> None:
-    """Refuse a laptop that wakes up, and goes on with its deployment where it fell asleep."""
-    manager = request.app[CONTEXT].manager()
-    if manager is not None and (ended := ENDED_WRITES.get(manager.store.view, request.headers[DEPLOYMENT_HEADER])):
-        raise Conflict(f"deployment {ended.deployment_key} was ended while this command was away: deploy again")
+def on_upgraded_leader(handler: Handler) -> Handler:
+    """Return a handler for the leader that waits for the end of an upgrade. A leader of 0.8 wouldn't refuse itself."""
+
+    @wraps(handler)
+    async def handle(request: web.Request) -> web.StreamResponse:
+        check_upgraded(await read_view(request))
+        return await run_on_leader(request, handler)
+
+    return handle
 
 
 async def run_on_leader(request: web.Request, handler: Handler) -> web.StreamResponse:

@@ -23,6 +23,7 @@ from shoal.lib.units import parse_time_ns
 from shoal.manager.control.requests import Control
 from shoal.model.events import Event
 from shoal.model.states import LocalNodeState
+from shoal.model.tokens import token_name_of
 from shoal.raft.driver import NO_LEADER
 from shoal.store.view import View
 
@@ -211,6 +212,12 @@ def actor_of(request: web.Request) -> str:
 def author_of(request: web.Request) -> str:
     """Return the name that the caller claims. Nobody has checked it, so it never replaces the actor."""
     return printable_line(unquote(request.headers.get(AUTHOR_HEADER, "").encode(errors="replace")))[:ACTOR_LIMIT]
+
+
+def claimed_author(request: web.Request, claimed: str) -> str:
+    """Return the name for a stack's history. Whoever has no token is root, and may say who they are."""
+    actor = actor_of(request)
+    return claimed if claimed and not token_name_of(actor) else actor
 
 
 def deployment_of(request: web.Request) -> str:

@@ -109,8 +109,6 @@ class Client:
             dialers = {each: make_dialer(each, tls, has_others=True) for each in (host, *others)}
             self._failover = FailoverDialer(dialers, warn)
         self.dialer = dialer or self._failover or make_dialer(host, tls)
-        # sent with every request but GET
-        self.write_headers: dict[str, str] = {}
         self._warn = warn
         self._name = name
         self._is_version_checked = False
@@ -268,7 +266,7 @@ class Client:
             self._check_version()
         version = "" if self._name else f"/v{API_VERSION}"
         if method != "GET":
-            headers = {AUTHOR_HEADER: quote(author(), safe="@", errors="replace"), **self.write_headers, **headers}
+            headers = {AUTHOR_HEADER: quote(author(), safe="@", errors="replace"), **headers}
         response = self._send(method, version + target, body, headers, timeout_seconds)
         if response.status >= 400:
             with self._reading(response):

@@ -11,11 +11,7 @@ from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.base import Struct
 from shoal.model.deployments import ChangesByHand
 
-CREATE, UPDATE, KEEP, REMOVE = "create", "update", "keep", "remove"
-# compared as a whole: entries missing from the file are removed
-_WHOLE = frozenset(
-    {"Env", "Args", "Command", "Mounts", "Secrets", "Configs", "Networks", "Ports", "Constraints", "Hosts", "Labels"}
-)
+CREATE, UPDATE, KEEP, REMOVE, REFUSED = "create", "update", "keep", "remove", "refused"
 # lists without a meaningful order, with the identity of their elements: other clients may sort them differently
 _UNORDERED: Mapping[str, Callable[[Any], str]] = {
     "Env": lambda line: str(line).partition("=")[0],
@@ -37,12 +33,12 @@ MAX_TASKS_NAMED = 20
 
 
 class PlannedChange(Struct):
-    """The change to one object: create, update, keep or remove. `fields` has lines like `path: before -> after`.
+    """The change to one object, with one of the actions above. `fields` has lines like `path: before -> after`.
 
     `replaces_tasks` tells whether tasks of a service are replaced, `keeps_tasks` whether others then stay, and `is_run`
     that it is a job which runs. `effects` and `warnings` are lines about that. `is_outside`: the service isn't in the
     files, but uses one of their secrets or configs.
-    `has_new_data`: of a secret or config, None if unknown. `is_rolled_out`: services get data that they don't have.
+    `has_new_data`: of a secret or config, None if unknown.
     `by_hand`: people have changed the service since it was deployed. `awaits_build`: only its build will tell whether
     its tasks stay.
     """
@@ -58,20 +54,18 @@ class PlannedChange(Struct):
     warnings: tuple[str, ...] = ()
     is_outside: bool = False
     has_new_data: bool | None = None
-    is_rolled_out: bool = False
     by_hand: ChangesByHand | None = None
     awaits_build: bool = False
 
 
 def payload_change(
-    kind: str, desired: ReadOnlyJson, current: ReadOnlyJson | None, forecast: ReadOnlyJson | None
+    kind: str, desired: ReadOnlyJson, current: ReadOnlyJson | None, has_new_data: bool | None
 ) -> PlannedChange:
-    """Return the change to a secret or config, given its specs and the manager's forecast, if there is one."""
+    """Return the change to a secret or config. `has_new_data`: the leader's finding, if there is one."""
     name = desired["Name"]
     if current is None:
         return PlannedChange(kind=kind, name=name, action=CREATE)
     fields = differences(desired["Labels"], current.get("Labels") or {}, "Labels")
-    has_new_data = forecast["HasNewData"] if forecast is not None else None
     if kind == "config" and desired.get("Data") != current.get("Data"):
         fields.append(f"Data: {_size(current.get('Data'))} -> {_size(desired.get('Data'))}")
     elif kind == "secret" and "Data" in desired and has_new_data is not False:
@@ -83,7 +77,6 @@ def payload_change(
         action=UPDATE if fields else KEEP,
         fields=tuple(fields),
         has_new_data=has_new_data,
-        is_rolled_out=forecast is not None and forecast["IsRolledOut"],
     )
 
 
@@ -102,7 +95,7 @@ def forecast_change(
     """Return the change to an existing service from the manager's forecast. `is_built`: its image is built first."""
     is_run = forecast["IsRun"]
     specs = masked(forecast["After"], forecast["Before"], passwords, hides_variables=hides_variables)
-    fields = differences(*specs, has_defaults=False)
+    fields = differences(*specs)
     if forecast["Kept"] and not forecast["Replaced"]:
         # the tasks stay, so their template is only spelled differently
         fields = [each for each in fields if not each.startswith("TaskTemplate.") or ".Placement." in each]
@@ -150,59 +143,19 @@ def _is_job(spec: ReadOnlyJson) -> bool:
     return not {"ReplicatedJob", "GlobalJob"}.isdisjoint(spec.get("Mode") or {})
 
 
-def service_change(
-    name: str,
-    desired: ReadOnlyJson,
-    current: ReadOnlyJson | None,
-    passwords: Collection[str] = (),
-    *,
-    hides_variables: bool = False,
-) -> PlannedChange:
-    """Return the change to a service without a forecast: it is new, or would be refused.
-
-    Args:
-        name: its full name.
-        desired: the spec from the files.
-        current: the current spec; None if the service doesn't exist.
-        passwords: values that must not be printed.
-        hides_variables: no variable's value is printed, however short.
-    """
-    if current is None:
-        return PlannedChange(kind="service", name=name, action=CREATE, is_run=_is_job(desired))
-    fields = differences(*masked(desired, current, passwords, hides_variables=hides_variables))
-    return PlannedChange(
-        kind="service",
-        name=name,
-        action=UPDATE if fields else KEEP,
-        fields=tuple(fields),
-        replaces_tasks=any(field.startswith("TaskTemplate.") for field in fields),
-        is_run=_is_job(desired),
-    )
+def new_service_change(spec: ReadOnlyJson) -> PlannedChange:
+    return PlannedChange(kind="service", name=spec["Name"], action=CREATE, is_run=_is_job(spec))
 
 
-def differences(desired: Any, current: Any, path: str = "", *, has_defaults: bool = True) -> list[str]:
-    """Return the differences as `path: before -> after`.
-
-    `has_defaults`: apart from lists, fields only in `current` are defaults.
-    """
+def differences(desired: Any, current: Any, path: str = "") -> list[str]:
+    """Return the differences as `path: before -> after`."""
     if path.endswith(f".{_CONFIDENTIAL}"):
         return [] if (desired or {}) == (current or {}) else [f"{path}: changed"]
-    if not has_defaults and (isinstance(desired, Mapping) or isinstance(current, Mapping)):
-        desired, current = dict.fromkeys(current or {}) | dict(desired or {}), current or {}
-    if isinstance(desired, Mapping) and isinstance(current, Mapping):
-        found = []
-        for key, value in desired.items():
+    if isinstance(desired, Mapping) or isinstance(current, Mapping):
+        desired, current, found = desired or {}, current or {}, []
+        for key in dict.fromkeys((*current, *desired)):
             if key not in _GENERATED:
-                found += differences(
-                    value, current.get(key), f"{path}.{key}" if path else key, has_defaults=has_defaults
-                )
-        if path.rpartition(".")[2] in _WHOLE:
-            found += [
-                f"{path}.{key}: {_text(value)} -> nothing" for key, value in current.items() if key not in desired
-            ]
-        for key in current:
-            if key in _WHOLE and key not in desired and current[key] and key not in _GENERATED:
-                found.append(f"{path}.{key}: {_text(current[key])} -> nothing")
+                found += differences(desired.get(key), current.get(key), f"{path}.{key}" if path else key)
         return found
     if isinstance(desired, list) and isinstance(current, list) and len(desired) == len(current):
         found = []
@@ -210,7 +163,7 @@ def differences(desired: Any, current: Any, path: str = "", *, has_defaults: boo
         if key_of is not None:
             desired, current = sorted(desired, key=key_of), sorted(current, key=key_of)
         for number, (one, other) in enumerate(zip(desired, current, strict=True)):
-            found += differences(one, other, f"{path}[{number}]", has_defaults=has_defaults)
+            found += differences(one, other, f"{path}[{number}]")
         return found
     if desired == current or (not desired and not current):
         return []

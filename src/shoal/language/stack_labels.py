@@ -8,9 +8,9 @@ IMAGE_LABEL = "com.docker.stack.image"
 STEP_LABEL = "io.shoal.pre-start"
 # of a task's container: what `expose` lists, separated by commas, since a service has no field for it
 EXPOSE_LABEL = "shoal.expose"
-# of requests: has the same value for all services that one deployment writes, and marks its builds
+# of requests: has the same value for all services that one command writes, and marks a deployment's builds
 DEPLOYMENT_HEADER = "X-Shoal-Deployment"
-# begins that value if the manager has checked the whole stack beforehand
+# begins that value for the services of a release, which the leader writes itself
 CHECKED_DEPLOYMENT = "checked-"
 
 

@@ -139,7 +139,7 @@ class Leader:
             late_payloads(store, store.clock),
             cron(store, clock),
             self.one_offs.loop,
-            deployments(store, self.turns, self.sites, ids.new),
+            deployments(store, self.sites, ids.new),
             rebalancer(store, store.clock, ids.new),
             CertificateLoop(store, clock, orders).loop,
             copies.loop,

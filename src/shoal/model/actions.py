@@ -26,6 +26,8 @@ from shoal.model.states import TaskState
 LOG_FORMAT = 1
 # What a manager must know to apply this release's entries (docs/adr/0021). Nodes also report it to a leader of 0.8.
 FEATURE_LEVEL = 8
+# that of an entry in parts, which is the highest that this release knows
+HIGHEST_LEVEL = 9
 
 
 class Create(Struct, tag="create"):
@@ -133,3 +135,5 @@ class LogEntry(Struct):
     feature_level: int = 1
     # the name that the actor claims, or that of its token
     author: str = ""
+    # if it has one, its actions were stored before it; see store/entry_parts.py
+    parts_digest: bytes = b""

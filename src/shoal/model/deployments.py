@@ -10,7 +10,7 @@ from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import DeployedService
-from shoal.model.stacks.effects import ValueLedger, ValueOrigins
+from shoal.model.stacks.effects import ValueLedger
 
 
 class ServiceChange(Struct):
@@ -29,6 +29,7 @@ class ServiceChange(Struct):
 class DeploymentPhase(StrEnum):
     """See the table in core/deployments/phases.py."""
 
+    # only in what Shoal 0.8 has stored, until it is migrated
     WRITING = "writing"
     WATCHING = "watching"
     UNDOING = "undoing"
@@ -39,7 +40,7 @@ class DeploymentPhase(StrEnum):
 
 
 class DeploymentFailure(Struct):
-    """`service` is empty if the writes have failed. `task_id`: the task whose log says more."""
+    """`service` is empty if no single one has failed. `task_id`: the task whose log says more."""
 
     reason: str
     service: str = ""
@@ -63,7 +64,7 @@ class DeploymentState(Struct):
     phase_since_ns: int = 0
     # this stays after a rollback, which can itself be rolled back
     was_live: bool = False
-    # the command that writes it; empty if unknown
+    # the command that has sent it; empty if unknown
     client_id: str = ""
     # the leader undoes it with no more rights than this caller has
     actor: str = ""
@@ -124,7 +125,7 @@ class DeploymentHead(Struct):
     number: int
     at_ns: int
     author: str
-    # its writes have ended
+    # False only for the draft that the leader keeps while it plans a release
     is_finished: bool = False
     note: str = ""
     # the node that the check has chosen for some of the stack's data; the rest prefers it
@@ -148,10 +149,8 @@ class DeploymentHead(Struct):
     folders: dict[str, SentFiles] = {}
     # of a rollback: the deployment whose release it has brought back; 0 if unknown
     restored_number: int = 0
-    # while it is being written: the outlines of those of its services that share a volume or folder
+    # of a draft: the outlines of those of its services that share a volume or folder
     sharing: tuple[ServiceSpec, ...] = ()
-    # its client has shown the effects, so the writes needn't warn of them
-    has_shown_effects: bool = False
 
     @property
     def release_number(self) -> int:
@@ -164,7 +163,7 @@ class DeploymentHead(Struct):
 
 
 class StackDeployment(DeploymentHead):
-    """A deployment or a rollback. It is stored before its first write, so an interrupted one can be undone too."""
+    """A deployment or a rollback."""
 
     changes: dict[str, ServiceChange] = {}
     # None if its client has not worked them out
@@ -201,59 +200,21 @@ class TurnRequest(Spec):
     client_id: str = ""
     author: str = ""
     takes_over: bool = False
+    # the command of 0.8 would write the services itself
+    sends_release: bool = False
 
 
-class DeploymentStart(Spec):
-    """Body of `POST /shoal/stacks/{name}/deployments`: who deploys, and the services that will be written.
+class TurnAnswer(Spec):
+    """`waits_for`: the author of another deployment; empty if the client has the turn. `step`: which of it still runs.
 
-    `unchanged`: the other services of its files. `after`: the last deployment when the client got its turn.
-    `to_prune`: the services that the leader removes once the deployment is live. `effects`: the lines that the client
-    has shown.
+    `last`: the number of the stack's last deployment. `takes_release`: a leader of 0.8 doesn't.
     """
 
-    author: str = ""
-    services: tuple[str, ...] = ()
-    home_id: str = ""
-    unchanged: tuple[str, ...] = ()
-    to_prune: tuple[str, ...] = ()
-    client_id: str = ""
-    after: int | None = None
-    undoes_failure: bool = False
-    commit: str = ""
-    commit_subject: str = ""
-    has_uncommitted_files: bool = False
-    inputs: tuple[str, ...] = ()
-    may_finish: tuple[str, ...] = ()
-    awaited: tuple[str, ...] | None = None
-    exposed_ports: dict[str, tuple[int, ...]] = {}
-    image_ports: dict[str, tuple[int, ...]] = {}
-    builds: dict[str, str] = {}
-    origin: ProjectOrigin = ProjectOrigin()
-    sources: ReleaseSources | None = None
-    effects: tuple[str, ...] | None = None
-    sharing: tuple[ServiceSpec, ...] = ()
-    # the command of 0.8 sends `.env` with its folder
-    withholds_private_files: bool = False
-
-
-class DeploymentEnd(Spec):
-    """Body of `POST /shoal/stacks/{name}/deployments/{number}/finish`.
-
-    `folders`: the paths that relative folders have got. `error`: why not everything was written. `awaits_verdict`: the
-    deployment stays in the history even if it has changed no spec.
-    """
-
-    folders: dict[str, str] = {}
-    filled: tuple[str, ...] = ()
-    error: str = ""
-    awaits_verdict: bool = False
-    origins: ValueOrigins = ValueOrigins()
-
-
-class EndedWrites(Struct):
-    """Says that a deployment was ended while its client could still be writing."""
-
-    deployment_key: str
+    waits_for: str = ""
+    step: str = ""
+    last: int = 0
+    has_variables: bool = False
+    takes_release: bool = False
 
 
 class RelativeFolder(Spec):
@@ -307,8 +268,6 @@ class FilledFolders(Struct):
 
 DEPLOYMENTS = RecordKind("stack-deployments", StackDeployment)
 DEPLOYMENT_HEADS = RecordKind(DEPLOYMENTS.topic, DeploymentHead)
-# by the id of that client
-ENDED_WRITES = RecordKind("ended-deployments", EndedWrites)
 FILLED_FOLDERS = RecordKind("filled-folders", FilledFolders)
 STACK_FOLDERS = RecordKind("stack-folders", StackFolders)
 VALUE_LEDGERS = RecordKind("stack-values", ValueLedger)

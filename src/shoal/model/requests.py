@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from shoal.model.base import Spec
-from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
-from shoal.model.stacks.effects import ValueOrigins
+from shoal.model.specs import NetworkSpec, ServiceSpec
 
 
 class JoinRequest(Spec):
@@ -65,22 +64,11 @@ class FitRequest(Spec):
     removed: tuple[str, ...] = ()
 
 
-class DeploymentRequest(Spec):
-    """Body of `POST /shoal/stacks/plan`: what a deployment would write, with services in the order of their writes.
-
-    `networks` are names. `removed`: the names of services to be removed first.
-    """
+class PreviewRequest(Spec):
+    """Body of `POST /shoal/stacks/plan`: services that a client may write. Only the command of 0.8 names a `stack`."""
 
     services: tuple[ServiceSpec, ...] = ()
-    secrets: tuple[SecretSpec, ...] = ()
-    configs: tuple[ConfigSpec, ...] = ()
-    networks: tuple[str, ...] = ()
-    removed: tuple[str, ...] = ()
-    # the X-Registry-Auth header of each service that gets one
-    registry_auths: dict[str, str] = {}
-    # with these, the answer has the deployment's effects, instead of a warning for each harmful one
     stack: str = ""
-    origins: ValueOrigins = ValueOrigins()
 
 
 class RemovalRequest(Spec):

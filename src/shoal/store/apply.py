@@ -17,7 +17,7 @@ from shoal.core.allocate.subnets import overlapping
 from shoal.core.networks.kinds import PREDEFINED
 from shoal.errors import Conflict, InvalidArgument, NameConflict, NotFound, OutOfSequence, ShoalError
 from shoal.model.actions import (
-    FEATURE_LEVEL,
+    HIGHEST_LEVEL,
     Action,
     Create,
     LogEntry,
@@ -73,9 +73,9 @@ class Applied(Struct):
 
 def apply_entry(tables: Tables, entry: LogEntry, index: int) -> Applied:
     """Apply `entry` at raft index `index`. If a precondition fails, the tables stay unchanged."""
-    if entry.feature_level > FEATURE_LEVEL:
+    if entry.feature_level > HIGHEST_LEVEL:
         raise RuntimeError(
-            f"log entry {index} needs feature level {entry.feature_level}, this version knows {FEATURE_LEVEL}: "
+            f"log entry {index} needs feature level {entry.feature_level}, this version knows {HIGHEST_LEVEL}: "
             "upgrade this manager"
         )
     transaction = _Transaction(tables, entry, index)

@@ -15,15 +15,17 @@ from typing import Generic, TypeVar, overload
 
 import msgspec
 
-from shoal.errors import InvalidArgument, NotLeader, OutOfSequence, ShoalError, Unavailable
+from shoal.core.versions import check_upgraded
+from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.clock import Clock
 from shoal.lib.locks import SharedLock
 from shoal.lib.threads import PLANNING_THREADS
-from shoal.model.actions import FEATURE_LEVEL, LOG_FORMAT, Action, LogEntry
+from shoal.model.actions import FEATURE_LEVEL, HIGHEST_LEVEL, LOG_FORMAT, Action, LogEntry
 from shoal.model.base import Struct, replace
 from shoal.model.events import Event, Successes
 from shoal.model.objects import Service, StoreObject, revision_id
 from shoal.model.tokens import AuditEntry, token_name_of
+from shoal.store import entry_parts
 from shoal.store.apply import apply_entry
 from shoal.store.audit import AuditTrail
 from shoal.store.authors import current_author
@@ -77,6 +79,7 @@ class Store:
         self._head_decoder = msgspec.msgpack.Decoder(_SnapshotHead)
         self._feed = Feed()
         self._write_lock = SharedLock()
+        self._writing_parts = asyncio.Lock()
         # Writes whose turn ended without their result may still be applied. They are numbered: the last one, the last
         # one that was alone, and the last one whose result is in the view for certain.
         self._last_unknown = self._last_unknown_alone = self._last_settled = 0
@@ -111,7 +114,7 @@ class Store:
     async def update(self, plan: Plan, actor: str = "") -> int: ...
 
     async def update(self, plan: Callable[[View], Planned[T] | Sequence[Action]], actor: str = "") -> T | int:
-        """Propose the actions that `plan` returns for the current view as one entry, applied completely or not at all.
+        """Propose the actions that `plan` returns for the current view as one change, applied completely or not at all.
 
         `plan` may run several times, so it must not have side effects. It sees the state before earlier proposals are
         applied: another change can come first, which is why actions carry preconditions (such as an expected version)
@@ -150,22 +153,49 @@ class Store:
     async def update_many(self, plan: Callable[[View], Planned[T]], actor: str = "") -> T:
         """Like `update_with_retries`, for a plan that writes many services. It has the store to itself."""
 
-        def checked_plan(view: View) -> Planned[T]:
-            planned = plan(view)
-            self._check_token(view, planned.actions, actor)
-            return planned
-
         async def attempt() -> T:
             async with self._locked(alone=True):
-                planned = await PLANNING_THREADS.run(checked_plan, self.view.copy())
+                planned = await self.try_out(plan, actor)
                 if planned.actions:
-                    await self._propose(self._entry(planned.actions, actor))
+                    await self._propose_whole(planned.actions, actor)
                 return planned.value
 
         for _ in range(MAX_ATTEMPTS - 1):
             with suppress(OutOfSequence):
                 return await attempt()
         return await attempt()
+
+    async def try_out(self, plan: Callable[[View], Planned[T]], actor: str = "") -> Planned[T]:
+        """Return what `update_many` would write. Raises what its plan would, or the check of the actor's rights."""
+
+        def checked_plan(view: View) -> Planned[T]:
+            planned = plan(view)
+            self._check_token(view, planned.actions, actor)
+            return planned
+
+        return await PLANNING_THREADS.run(checked_plan, self.view.copy())
+
+    async def _propose_whole(self, actions: Sequence[Action], actor: str) -> int:
+        data = self.encode(actions, actor)
+        if len(data) <= MAX_ENTRY_BYTES:
+            if entry_parts.plan_removal_of_parts(self.view) and not self._writing_parts.locked():
+                async with self._writing_parts:
+                    await self._remove_parts()
+            return await self._propose(data)
+        encoded_actions = entry_parts.encode_within_limits(actions, MAX_ENTRY_BYTES)
+        check_upgraded(self.view)
+        async with self._writing_parts:
+            await self._remove_parts()
+            for part in entry_parts.plan_parts(encoded_actions):
+                await self._propose(self.encode([part]))
+            digest = entry_parts.digest_of(encoded_actions)
+            last = replace(self._new_entry((), actor), parts_digest=digest, feature_level=HIGHEST_LEVEL)
+            return await self._propose(self._encoder.encode(last))
+
+    async def _remove_parts(self) -> None:
+        """Remove those of a change that has failed, or whose leader has died."""
+        if removals := entry_parts.plan_removal_of_parts(self.view):
+            await self._propose(self.encode(removals))
 
     async def _write_planned(self, planned: Planned[T] | Sequence[Action], actor: str) -> T | int:
         if not isinstance(planned, Planned):
@@ -186,19 +216,13 @@ class Store:
         if not actions:
             return self.consensus.applied_index
         self._check_token(self.view, actions, actor)
-        return await self._propose(self._entry(actions, actor))
+        return await self._propose_whole(actions, actor)
 
     def _check_token(self, view: View, actions: Sequence[Action], actor: str) -> None:
         if name := token_name_of(actor):
             from shoal.core.tokens.admission import check_write
 
             check_write(view, name, actions, self.clock.wall_ns())
-
-    def _entry(self, actions: Sequence[Action], actor: str) -> bytes:
-        data = self.encode(actions, actor)
-        if len(data) > MAX_ENTRY_BYTES:
-            raise InvalidArgument(f"the change takes {len(data)} bytes, more than the {MAX_ENTRY_BYTES} of one entry")
-        return data
 
     @asynccontextmanager
     async def _locked(self, *, alone: bool, group: str = "") -> AsyncIterator[None]:
@@ -245,18 +269,19 @@ class Store:
 
     def encode(self, actions: Sequence[Action], actor: str = "") -> bytes:
         """Return the data of an entry with these actions, to be carried by a raft membership change."""
-        data = self._encoder.encode(
-            LogEntry(
-                actions=tuple(actions),
-                at_ns=self.clock.now_ns(),
-                actor=actor,
-                feature_level=FEATURE_LEVEL,
-                author=current_author(),
-            )
-        )
+        data = self._encoder.encode(self._new_entry(actions, actor))
         # Only decoding checks types. An entry that fails there would stop every manager, also after a restart.
         self._entry_decoder.decode(data)
         return data
+
+    def _new_entry(self, actions: Sequence[Action], actor: str) -> LogEntry:
+        return LogEntry(
+            actions=tuple(actions),
+            at_ns=self.clock.now_ns(),
+            actor=actor,
+            feature_level=FEATURE_LEVEL,
+            author=current_author(),
+        )
 
     async def _propose(self, data: bytes) -> int:
         result = await self.consensus.propose(data)
@@ -284,6 +309,11 @@ class Store:
             raise RuntimeError(f"log entry {index} has format {entry.format}, this version knows {LOG_FORMAT}")
         self.clock.see(entry.at_ns)
         self._applied_count += 1
+        if entry.parts_digest:
+            try:
+                entry = entry_parts.with_actions_of_parts(self.view, entry)
+            except Conflict as error:
+                return error
         applied = apply_entry(self._tables, entry, index)
         if applied.error is not None:
             return applied.error

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from shoal.cli.services.sending import ResolvedImage
-from shoal.client.connection import Client, DaemonUnreachable
+from shoal.client.connection import Client
+from tests.doubles.lookups import RESOLVE_IMAGES, for_each_image
 from tests.sim.decisions.project import DATA, answers, at_request, deploy, outcomes, releases_of, service, site, write
 
 MIGRATED = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
@@ -106,35 +107,12 @@ def test_it_is_undone_after_ctrl_c_and_a_change_of_leader(swarm):
     assert (answers(swarm), releases_of(swarm, "worker")) == ([1], [1])
 
 
-def test_a_laptop_that_wakes_up_cannot_go_on(swarm):
-    def project(release):
-        Path("key").write_text(str(release))
-        return {"web": site(release), "worker": service(release, secrets=["key"])}
-
-    deploy(swarm, **project(1))
-    swarm.journal.clear()
-    with at_request("POST .*/services/.*/update", lambda: swarm.pass_seconds(150), skip=1):
-        assert "was ended while this command was away" in deploy(swarm, **project(2), fails=True)
-    assert (answers(swarm), outcomes(swarm)) == ([1], ["live", "undone"])
-    assert "-shop_worker.1" not in swarm.journal
-
-
-def test_half_a_stack_deploy_is_reported_until_it_is_rolled_back(swarm):
-    deploy(swarm, web=site(1), worker=service(1))
-    write(web=site(2), worker=service(2))
-    with at_request("POST .*/services/.*/update", fail_with(DaemonUnreachable("lost")), skip=1, lasts=True):
-        swarm.shoal("stack deploy --resolve-image never", fails=True)
-    assert "half changed" in swarm.until(lambda: alarms(swarm), 25)[0]
-    swarm.shoal("rollback")
-    assert (answers(swarm), alarms(swarm)) == ([1], [])
-
-
 def test_the_second_deployment_waits_but_not_for_a_dead_laptop(swarm):
     deploy(swarm, web=site(1))
-    Client().post("/shoal/stacks/shop/turn", {"ClientID": "dead", "Author": "ann@laptop"})
+    Client().post("/shoal/stacks/shop/turn", {"ClientID": "dead", "Author": "ann@laptop", "SendsRelease": True})
     assert "ann@laptop is still deploying" in deploy(swarm, "--timeout 5s", web=site(2), fails=True)
     assert "Waiting for the deployment of shop by ann@laptop" in deploy(swarm, web=site(2))
-    late = Client().request("POST", "/shoal/stacks/shop/deployments", {"ClientID": "dead", "After": 1})
+    late = Client().request("POST", "/shoal/stacks/shop/release", {"ClientID": "dead", "After": 1})
     assert late.status == 409
 
 
@@ -266,7 +244,7 @@ def test_names_inside_a_project(swarm):
 
 def test_a_failed_lookup_keeps_the_live_digest(swarm, monkeypatch):
     def deploy_with(resolved, release, command="deploy"):
-        monkeypatch.setattr("shoal.cli.stacks.sent_logins.resolve_image", lambda *_, **__: resolved)
+        monkeypatch.setattr(RESOLVE_IMAGES, for_each_image(lambda *_: resolved))
         write(db=service(1, restart="always"), web=site(release))
         return swarm.shoal(command, fails=bool(resolved.error))
 

@@ -11,6 +11,7 @@ from shoal.cli.terminal import terminal_and_input
 from shoal.client.connection import Client, RemoteError
 from shoal.model.containers.container import RemoteManifest
 from tests.doubles.engine import MemoryImages
+from tests.doubles.lookups import RESOLVE_IMAGES, for_each_image
 from tests.sim.decisions.project import DATA, at_request, deploy, releases_of, service, write
 from tests.sim.decisions.shared_storage import ON_WORKERS
 from tests.unit.compose.test_recipes import recipe_file
@@ -126,7 +127,7 @@ def test_each_service_gets_the_version_that_its_policy_means(swarm, monkeypatch)
     def resolve(_client, image, *_, **__):
         return ResolvedImage(image if "@" in image else f"{image}@{newest}")
 
-    monkeypatch.setattr("shoal.cli.stacks.sent_logins.resolve_image", resolve)
+    monkeypatch.setattr(RESOLVE_IMAGES, for_each_image(resolve))
     kept, newest = service(1, pull_policy="missing", restart="always"), DIGEST
     write(edge=service(1, pull_policy="always"), web=kept)
     swarm.shoal("deploy")
@@ -140,31 +141,17 @@ def test_each_service_gets_the_version_that_its_policy_means(swarm, monkeypatch)
         ]
 
 
-def test_a_moved_tag_is_not_followed_with_an_earlier_manager(swarm, monkeypatch):
-    def get_as_in_0_6(client, path, *rest):
-        if path.startswith("/distribution/"):
-            return {"Descriptor": {"digest": newest}}
-        return get(client, path.replace("/sources", "/unknown"), *rest)
-
-    get = Client.get
-    monkeypatch.setattr(Client, "get", get_as_in_0_6)
-    write(db=service(1, pull_policy="missing", restart="always"))
-    for newest in (DIGEST, DIGEST.replace("aa", "bb")):  # noqa: B007
-        swarm.shoal("deploy")
-        assert swarm.get("/services/shop_db")["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].endswith(DIGEST)
-
-
 @pytest.mark.parametrize(
     "text", ["services: {db: {image: good, pull_policy: missing}}", recipe_file()], ids=["policy", "recipe"]
 )
 def test_a_manager_that_fails_has_not_said_that_an_image_is_missing(swarm, monkeypatch, text):
-    def get_while_failing(client, path, *rest):
+    def post_while_failing(client, path, *rest):
         if "/distribution/" in path:
             raise RemoteError("the manager is starting", 503)
-        return get(client, path, *rest)
+        return post(client, path, *rest)
 
-    get = Client.get
-    monkeypatch.setattr(Client, "get", get_while_failing)
+    post = Client.post
+    monkeypatch.setattr(Client, "post", post_while_failing)
     Path("compose.yaml").write_text(text)
     assert "the manager is starting" in swarm.shoal("deploy", fails=True)
     assert swarm.get("/services") == []

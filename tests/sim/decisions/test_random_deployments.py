@@ -53,7 +53,7 @@ class History:
             mishaps = (self.lose_client, self.interrupt, self.doze, self.swarm.change_leader, self.deploy)
             mishap, skip = self.chance.choice(mishaps), self.chance.choice((*range(6), 15, 30))
             print(f"{mishap.__name__} after {skip}")
-            with at_request(".*/(deployments|update)", mishap, skip, lasts=mishap == self.lose_client):
+            with at_request("POST .*/release|.*/deployments", mishap, skip, lasts=mishap == self.lose_client):
                 self.deploy()
             if self.chance.random() < 0.3:
                 self.swarm.change_leader()

@@ -14,7 +14,7 @@ from tests.sim.cluster.engine import slot_of
 from tests.sim.decisions.project import at_request
 
 FIRST_WRITE = "-- the first write"
-WRITES = r"(POST|DELETE) \S*/(services/(?!fit)|secrets/|configs/|rollback(?!.*dryRun=(1|true)))"
+WRITES = r"(POST|DELETE) \S*/(services/(?!fit)|secrets/|configs/|(rollback|release)(?!.*dryRun=(1|true)))"
 
 
 class Fact(NamedTuple):

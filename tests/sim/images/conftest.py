@@ -7,6 +7,7 @@ from shoal.cli.services.sending import ResolvedImage
 from shoal.core.images.shared import digest_of as digest_of_images
 from shoal.core.images.tags import find_images
 from shoal.language.image_reference import parse_reference
+from tests.doubles.lookups import RESOLVE_IMAGES, for_each_image
 from tests.sim.cluster.engine import slot_of
 from tests.sim.images.hosts import ImageHost, Registry, digest_of
 
@@ -70,6 +71,6 @@ def registry():
 def shop(registry, swarm, monkeypatch):
     shop = Shop(swarm, registry)
     monkeypatch.setattr("shoal.cli.stacks.build_images._build_unless_known", shop.build)
-    monkeypatch.setattr("shoal.cli.stacks.sent_logins.resolve_image", shop.resolve)
+    monkeypatch.setattr(RESOLVE_IMAGES, for_each_image(shop.resolve))
     monkeypatch.setattr("shoal.cli.deployments.following.POLL_SECONDS", 1.0)
     return shop

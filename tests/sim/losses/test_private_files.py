@@ -2,7 +2,6 @@
 
 import pytest
 
-from shoal.client.connection import Client
 from tests.sim.losses.team import compose, is_quiet, write
 
 PRIVATE = {
@@ -82,18 +81,3 @@ def test_a_mount_of_the_very_file_gets_it_and_keeps_its_place_in_the_folder(team
     for _ in range(2):
         team.deploy(ann)
         assert (team.files()[""], team.files()[".env"]) == ("A=1", "")
-
-
-def test_the_command_of_the_predecessor_does_not_bring_them_back(team, monkeypatch):
-    team.deploy(ann := begin(team))
-    post = Client.post
-
-    def as_predecessor(client, path, body=None, *more, **named):
-        if path.endswith("/deployments"):
-            del body["WithholdsPrivateFiles"]
-        return post(client, path, body, *more, **named)
-
-    monkeypatch.setattr(Client, "post", as_predecessor)
-    monkeypatch.setattr("shoal.cli.stacks.project_files.read_only.withheld_files", lambda *_: {})
-    assert "would send .env with its folder: upgrade it" in team.deploy(ann, fails=True)
-    assert not team.files().keys() & PRIVATE.keys()

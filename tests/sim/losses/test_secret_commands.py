@@ -42,9 +42,9 @@ def test_no_command_runs_unasked(team, monkeypatch):
         assert "--allow-commands" in team.run(ann, line, fails=True)
     assert "x-command" in team.run(ann, "stack config")
     assert "shop_key" in team.run(ann, "stack run web true", fails=True)
-    monkeypatch.setattr("shoal.cli.deployments.preparation.has_person", lambda: True)
+    monkeypatch.setattr("shoal.cli.deployments.reading.has_person", lambda: True)
     monkeypatch.setattr(
-        "shoal.cli.deployments.preparation.says_yes", lambda question: questions.append(question) or answers.pop(0)
+        "shoal.cli.deployments.reading.says_yes", lambda question: questions.append(question) or answers.pop(0)
     )
     team.deploy(ann, fails=True)
     assert not (team.root / "runs").exists()

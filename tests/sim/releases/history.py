@@ -136,7 +136,9 @@ class History:
         self.write(flaws or {})
         before, facts = self._sight(), facts_of(swarm)
         skip = self.chance.randrange(8)
-        with at_request(".*/(deployments|update)" if mishap else "$^", mishap, skip, lasts=mishap is _lose_client):
+        with at_request(
+            "POST .*/release|.*/deployments" if mishap else "$^", mishap, skip, lasts=mishap is _lose_client
+        ):
             printed = self._run_marked("deploy --accept-losses", fails=None if flaws or mishap else False)
         self.image_by_hand, self.is_deployed_as_written = "", False
         path = "/shoal/stacks/shop/deployments"

@@ -21,6 +21,7 @@ from shoal.model.containers.container import ImageRecord
 from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.volumes import calls
 from shoal.rpc.relay import ManagerEnd
+from tests.doubles.lookups import RESOLVE_IMAGES, for_each_image
 from tests.sim.cluster.apps import variables
 from tests.sim.cluster.light.volumes import Daemon
 from tests.sim.releases.model import UNKNOWN, Release
@@ -247,7 +248,7 @@ def release_hosts(directory: Path) -> Iterator[Images]:
         "tests.sim.swarm.world.Host": host_type,
         "tests.sim.swarm.api._Manager.open_stream": open_stream,
         "shoal.cli.stacks.build_images._build_unless_known": build,
-        "shoal.cli.stacks.sent_logins.resolve_image": images.resolve,
+        RESOLVE_IMAGES: for_each_image(images.resolve),
         "shoal.cli.stacks.project_files.uploads._upload": images.send,
         "shoal.cli.deployments.following.POLL_SECONDS": 1.0,
     }

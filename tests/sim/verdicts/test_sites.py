@@ -216,6 +216,6 @@ def test_a_port_of_the_image_lets_only_a_new_backend_start_first(swarm, monkeypa
 
 
 def test_a_backend_may_leave_the_port_that_its_image_exposes(swarm, monkeypatch):
-    monkeypatch.setattr("shoal.cli.deployments.recording._image_ports", lambda *_: {"shop_app": [9000]})
+    monkeypatch.setattr("shoal.cli.deployments.release._image_ports", lambda *_: {"shop_app": (9000,)})
     for release, port in enumerate((9000, 9001, 9001)):
         deploy(swarm, "--timeout 40s", app=service(release, "", [f"PORT={port}"], restart="always"))

@@ -315,7 +315,7 @@ def test_a_fix_goes_first(swarm):
 
 
 def test_a_turn_ends_with_its_deployment_and_a_late_renewal_does_not_retake_it(swarm):
-    turn, body = "/shoal/stacks/shop/turn", {"ClientID": "late"}
+    turn, body = "/shoal/stacks/shop/turn", {"ClientID": "late", "SendsRelease": True}
     Client().post(turn, body)
     Client().delete(turn, {"clientID": "late"})
     Client().post(turn, body)

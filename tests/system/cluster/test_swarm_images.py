@@ -24,6 +24,11 @@ pytestmark = pytest.mark.root
 ASKING_REGISTRIES = {"environment": {"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "0"}}
 
 
+def is_loaded(daemon, name):
+    _, sources = daemon.request("POST", "/shoal/distribution/sources", {"Names": [name]})
+    return sources[name].get("Loaded")
+
+
 def archive(filling_bytes=0, mark="one"):
     """Return a tar of a root filesystem with busybox, a file `mark` and one that can't be compressed."""
     content = io.BytesIO(image.busybox_archive())
@@ -89,7 +94,7 @@ def test_a_stack_keeps_its_image_after_the_node_with_the_tag_is_gone(tmp_path):
         import_image(m1.client, "app", archive(mark="older"))
         import_image(w1.client, "app", archive())
         w1.docker("tag", "app", "only-on-w1")
-        wait_for(lambda: get(m1, "/shoal/distribution/only-on-w1/sources")["Loaded"], "the swarm knows the image")
+        wait_for(lambda: is_loaded(m1, "only-on-w1"), "the swarm knows the image")
         # a further tag doesn't make the older image the newest `app`
         m1.docker("tag", "app", "app:backup")
         deploy("web")
@@ -113,7 +118,7 @@ def test_a_prune_or_a_removal_never_takes_a_tag_back_to_an_older_image():
         wait_for(lambda: is_loaded(f"known-{mark}"), "the swarm knows the image")
 
     def is_loaded(name):
-        return get(m1, f"/shoal/distribution/{name}/sources")["Loaded"]
+        return is_loaded(m1, name)
 
     with running_lab(managers=1, workers=1) as lab:
         m1, w1 = lab.node("m1"), lab.node("w1")

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from shoal.cli.commands.login import login, logout
-from shoal.cli.registry_logins import AUTH_HEADER, read_logins
+from shoal.cli.registry_logins import read_logins
 from shoal.cli.stacks.options import LoginSending
 from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.client.connection import RemoteError
@@ -22,15 +22,18 @@ class Daemon:
     def __init__(self):
         self.lookups = []
 
-    def post(self, _path, body):
+    def post(self, path, body):
+        if path.endswith("/manifests"):
+            return {name: self._look_up(name, body["RegistryAuths"][name]) for name in body["Names"]}
         if body["password"] != "right":
             raise RemoteError("unauthorized", 401)
+        return None
 
-    def get(self, path, _query, headers):
-        self.lookups.append(AUTH_HEADER in headers)
-        if "down" in path or "missing" in path or ("private" in path and not headers):
-            raise RemoteError("no", 503 if "down" in path else 404)
-        return {"Descriptor": {"digest": "sha256:1"}, "RefusedByRegistry": "built" in path and not headers}
+    def _look_up(self, name, auth):
+        self.lookups.append(bool(auth))
+        if "down" in name or "missing" in name or ("private" in name and not auth):
+            return {"Error": "no", "Status": 503 if "down" in name else 404}
+        return {"Manifest": {"Descriptor": {"digest": "sha256:1"}, "RefusedByRegistry": "built" in name and not auth}}
 
 
 @pytest.fixture(autouse=True)
@@ -76,12 +79,12 @@ def test_a_login_is_saved_as_docker_saves_it(config, store, server, image):
 def test_only_a_needed_login_is_sent(name, sending, lookups, is_sent):
     log_in("ghcr.io")
     daemon, logins, image = Daemon(), SentLogins(sending), f"ghcr.io/ann/{name}"
-    logins.look_up(daemon, image)
+    logins.look_up(daemon, [image])
     assert (daemon.lookups, bool(logins.headers(image))) == (lookups, is_sent)
 
 
 def test_a_broken_helper_stops_no_deployment(config):
     config.write_text('{"credsStore": "gone"}')
     logins = SentLogins(LoginSending.NEEDED)
-    assert not logins.look_up(Daemon(), "public").error
-    assert "docker-credential-gone" in logins.look_up(Daemon(), "private").error
+    assert not logins.look_up(Daemon(), ["public"])["public"].error
+    assert "docker-credential-gone" in logins.look_up(Daemon(), ["private"])["private"].error

@@ -25,8 +25,7 @@ def change(after=SPEC, flags=None, **effects):
 )
 def test_new_data_is_named_but_not_shown(kind, data, has_new_data, fields):
     desired = {"Name": "n", "Labels": {}, "Data": data}
-    forecast = None if has_new_data is None else {"HasNewData": has_new_data, "IsRolledOut": has_new_data}
-    found = payload_change(kind, desired, {"Data": "YQ=="}, forecast)
+    found = payload_change(kind, desired, {"Data": "YQ=="}, has_new_data)
     assert (found.action, found.fields) == ("update" if fields else "keep", fields)
     assert payload_change(kind, desired, None, None).action == "create"
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from shoal.compose.plan import service_change
+from shoal.compose.plan import differences
 from shoal.errors import InvalidArgument
 from tests.unit.compose.files import Files, service
 
@@ -361,20 +361,6 @@ def test_services_come_after_those_they_depend_on() -> None:
     assert list(Files({"c.yml": text}).stack().services) == ["st_c", "st_b", "st_a"]
 
 
-def test_a_plan_says_what_changes_and_whether_tasks_are_replaced() -> None:
-    before = service("environment: [A=1]\ndeploy: {replicas: 2}")
-    assert service_change("st_a", before, None).action == "create"
-    assert service_change("st_a", before, before).action == "keep"
-    scaled = service_change("st_a", service("environment: [A=1]\ndeploy: {replicas: 3}"), before)
-    assert (scaled.action, scaled.replaces_tasks) == ("update", False)
-    assert scaled.fields == ("Mode.Replicated.Replicas: 2 -> 3",)
-    changed = service_change("st_a", service("environment: [A=2]\ndeploy: {replicas: 2}"), before)
-    assert changed.replaces_tasks
-    assert changed.fields == ("TaskTemplate.ContainerSpec.Env[0]: A=1 -> A=2",)
-    emptied = service_change("st_a", service("deploy: {replicas: 2}"), before)
-    assert emptied.fields == ("TaskTemplate.ContainerSpec.Env: [A=1] -> nothing",)
-
-
 def test_a_plan_does_not_go_by_the_order_of_lists_that_have_none() -> None:
     text = "environment: [A=1, B=2]\nports: ['80:80', '81:81']\nvolumes: [/a:/x, /b:/y]\ncap_add: [KILL, CHOWN]"
     desired = service(text)
@@ -385,10 +371,9 @@ def test_a_plan_does_not_go_by_the_order_of_lists_that_have_none() -> None:
         "EndpointSpec": {"Ports": desired["EndpointSpec"]["Ports"][::-1]},
     }
     assert current != desired
-    assert service_change("st_a", desired, current).action == "keep"
+    assert differences(desired, current) == []
     other = desired["TaskTemplate"] | {"ContainerSpec": container | {"Args": ["b", "a"]}}
-    changed = service_change("st_a", service(f"{text}\ncommand: [a, b]"), desired | {"TaskTemplate": other})
-    assert changed.replaces_tasks
+    assert differences(service(f"{text}\ncommand: [a, b]"), desired | {"TaskTemplate": other})
 
 
 def test_depends_on_becomes_a_label() -> None:

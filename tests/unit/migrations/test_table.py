@@ -8,7 +8,7 @@ import pytest
 
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.images.tags import find_images
-from shoal.core.migrations import bindings, missing_facts, saved_data, sentences, table
+from shoal.core.migrations import bindings, half_written, missing_facts, saved_data, sentences, table
 from shoal.core.migrations.node_files import migrated_stamp
 from shoal.core.migrations.table import MIGRATIONS, PROGRESS, PROGRESS_KEY, Migration, due_at_election
 from shoal.errors import Unavailable
@@ -42,7 +42,11 @@ def test_the_progress_is_stored_only_once_the_swarm_is_upgraded() -> None:
     while actions := table.plan_next_migration(swarm.view):
         swarm.apply(*actions)
     assert PROGRESS.get(swarm.view, PROGRESS_KEY).count == len(MIGRATIONS)
-    assert [each.plan for each in due_at_election(swarm.view)] == [bindings.from_lists, saved_data.from_slots]
+    assert [each.plan for each in due_at_election(swarm.view)] == [
+        bindings.from_lists,
+        saved_data.from_slots,
+        half_written.deployments,
+    ]
 
 
 def test_nothing_is_written_before_the_first_entry_of_a_swarm() -> None:

@@ -9,9 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.cli.deployments.write_order import in_write_order
 from shoal.cli.services.labels import set_labels
-from shoal.compose.plan import CREATE, PlannedChange
 from shoal.core.dispatch.routes import routes_of
 from shoal.core.routes.admission import route_warnings, taken_routes
 from shoal.core.routes.guards import ended_guards
@@ -141,12 +139,6 @@ def test_a_borrowed_middleware_is_followed_and_closes_the_route_when_it_goes() -
     swarm.apply(Remove(kind="service", id=id_))
     assert served(swarm).allowed == ()
     assert "refuse everybody" in route_warnings(swarm.view, BORROWER)[0]
-
-
-def test_a_stack_defines_a_middleware_before_it_uses_it() -> None:
-    desired = {each.name: {"Labels": each.labels} for each in (BORROWER, DEFINER)}
-    changes = [PlannedChange(kind="service", name=name, action=CREATE) for name in desired]
-    assert in_write_order(changes, {}, desired) == changes[::-1]
 
 
 def test_the_end_of_a_guard_gets_a_warning() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.tokens.team import service, with_team
+from tests.unit.tokens.team import send_release, service, with_team
 from tests.unit.tokens.test_admission import traefik, update
 
 LABELS, MARK = traefik("old.test"), {"shoal.https.traefik": "true"}
@@ -29,8 +29,7 @@ async def test_a_rollback_of_a_service(team, off):
 async def test_a_rollback_of_a_stack_that_creates_the_service_again(team):
     await team.set_swarm({"shoal.traefik-labels": "true"})
     await team.create("services", service(labels=LABELS))
-    await team.root.call("POST", "/shoal/stacks/shop/deployments", {"Services": ["shop_new"]})
-    await team.root.call("DELETE", "/services/shop_new")
+    await send_release(team.root, Removed=["shop_new"])
     await team.set_swarm({"shoal.traefik-labels": "false"})
     await team.root.call("POST", "/shoal/stacks/shop/rollback")
     assert team.store.view.service_named("shop_new")

@@ -32,6 +32,7 @@ from shoal.model.objects import (
 )
 from shoal.model.specs import EndpointSpec, PortConfig, ServiceSpec
 from shoal.model.states import NodeState, TaskState, UpdateState
+from shoal.store import entry_parts
 from shoal.store.apply import Change
 from shoal.store.feed import CHANGES_BETWEEN_TRIMS, WAKE_UPS_AT_ONCE, ChangeBatch, Feed, with_label
 from shoal.store.store import Store
@@ -372,3 +373,21 @@ def test_an_entry_that_no_manager_could_read_is_never_proposed() -> None:
     # as Shoal 0.6 has logged it
     run(store, Create(object=replace(service("s1", "web"), scaling=Scaling(replicas=True))))
     assert store.view.service("s1").scaling.replicas == 1
+
+
+def test_a_change_in_parts_applies_whole_or_leaves_nothing() -> None:
+    def large(number: int) -> Service:
+        return replace(service(f"id{number}", "s"), spec=ServiceSpec(name=f"s{number}", labels={"a": "x" * 400_000}))
+
+    async def check() -> None:
+        store = make_store()
+        creations = [Create(object=large(number)) for number in range(5)]
+        with pytest.raises(NameConflict):
+            await store.update(lambda _: [*creations, Create(object=service("other", "s0"))])
+        assert not store.view.all(Service)
+        await store.update(lambda _: [Create(object=service("small", "small"))])
+        assert not store.view.records(entry_parts.TOPIC)
+        await store.update(lambda _: creations)
+        assert (store.view.count(Service), store.view.records(entry_parts.TOPIC)) == (6, ())
+
+    asyncio.run(check())

@@ -42,6 +42,16 @@ def spec_of(kind, stack, name="web"):
     return named(stack, name) | ({"Driver": "overlay"} if kind == "networks" else {"Data": "aHVudGVy"})
 
 
+async def send_release(client, stack="shop", **release):
+    """Send it as the command does. Return the dry run's answer if that is a refusal."""
+    path = f"/shoal/stacks/{stack}/release"
+    planned = await client.call("POST", f"{path}?dryRun=1", release)
+    if planned.status != 200:
+        assert (await client.call("POST", path, release)).status == planned.status
+        return planned
+    return await client.call("POST", path, release | {"ShownEffects": planned.json.get("Effects", [])})
+
+
 class Team:
     def __init__(self, root: Api, exits: contextlib.AsyncExitStack):
         self.root, self._exits = root, exits

@@ -15,7 +15,7 @@ from shoal.core.images.shared import images_of
 from shoal.errors import Forbidden
 from shoal.model.actions import Remove
 from shoal.model.containers.container import ONE_OFF_SERVICE_LABEL, ContainerConfig, ImageRecord
-from tests.unit.tokens.team import named, service, spec_of, with_team
+from tests.unit.tokens.team import named, send_release, service, spec_of, with_team
 from tests.unit.tokens.test_admission import FILE, mounting, traefik, update
 from tests.unit.tokens.test_backups import REPOSITORY
 
@@ -169,8 +169,7 @@ async def test_data_for_a_protected_job_is_refused(team, kind, stack):
     client = await team.token()
     assert (await update(team, client, kinds, spec | data("second"))).status == 200
     assert (await update(team, client, kinds, spec | data("third"))).status == 403
-    version = (await client.get(f"/{kinds}/shop_web"))["Version"]["Index"]
-    assert (await client.call("POST", f"/shoal/{kinds}/shop_web/restore?version={version}")).status == 403
+    assert (await send_release(client, **{f"{kind}s": [spec | data("third")]})).status == 403
 
 
 @pytest.mark.parametrize(
@@ -252,14 +251,13 @@ async def test_the_job_of_the_floating_address(team):
 @with_team
 async def test_a_protected_service_is_neither_automated_nor_removed(team):
     client = await team.token()
-    await client.call("POST", "/shoal/stacks/shop/deployments", {"Services": ["shop_new"]})
-    await team.create("services", service(**MORE))
+    await send_release(team.root, Services=[service(**MORE)])
     before = team.objects()
     for labels in ({"swarm.cronjob.enable": "true"}, {"shoal.autoscale": "1-9"}, {"shoal.update.auto": "1h"}):
         assert (await update(team, client, "services", service(labels=labels, **MORE))).status == 403
     assert (await client.call("DELETE", "/services/shop_new")).status == 403
     assert (await client.call("POST", "/shoal/stacks/shop/rollback")).status == 403
-    assert (await client.call("POST", "/shoal/stacks/plan", {"Removed": ["shop_new"]})).status == 403
+    assert (await send_release(client, Removed=["shop_new"])).status == 403
     assert team.objects() == before
 
 

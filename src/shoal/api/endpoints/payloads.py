@@ -66,7 +66,6 @@ class _PayloadHandlers(Generic[Payload]):
             Route("GET", f"{path}/{{id}}", self.inspect, VIEW),
             Route("DELETE", f"{path}/{{id}}", self.remove, DEPLOY, Scope.LEADER),
             Route("POST", f"{path}/{{id}}/update", self.update, DEPLOY, Scope.LEADER),
-            Route("POST", f"/shoal{path}/{{id}}/restore", self.restore, DEPLOY, Scope.LEADER),
         )
 
     async def list_all(self, request: web.Request) -> web.Response:
@@ -87,7 +86,7 @@ class _PayloadHandlers(Generic[Payload]):
         return json_response(self._view(payload))
 
     async def update(self, request: web.Request) -> web.Response:
-        """Replace a payload's labels and data. The services in `deployedWith` get the data with their next update.
+        """Replace a payload's labels and data.
 
         With `toAll`, services that were rolled back get the data even if the payload has it already.
         """
@@ -95,20 +94,10 @@ class _PayloadHandlers(Generic[Payload]):
         version = version_number(request, self._kind)
         payloads = (await up_to_date_control(request)).payloads
         deployment = Deployment(
-            service_names=request.query.getall("deployedWith", ()),
             is_of_stack=request.headers.get("User-Agent", "").startswith(DOCKER_CLIENT),
             wants_all_updated=flag(request, "toAll"),
         )
         await payloads.update(self._type, request.match_info["id"], version, spec, actor_of(request), deployment)
-        return empty_response()
-
-    async def restore(self, request: web.Request) -> web.Response:
-        """Undo the last change of a payload's data."""
-        version = version_number(request, self._kind)
-        payloads = (await up_to_date_control(request)).payloads
-        await payloads.restore(
-            self._type, request.match_info["id"], version, actor_of(request), keeps_data=flag(request, "keepData")
-        )
         return empty_response()
 
     async def remove(self, request: web.Request) -> web.Response:

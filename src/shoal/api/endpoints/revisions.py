@@ -20,25 +20,24 @@ from shoal.api.requests import (
 )
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
+from shoal.api.views.forecast import forecast_view
 from shoal.api.views.rebalance import proposal_view
 from shoal.api.views.service import service_spec_view
 from shoal.api.views.shared import time_text
-from shoal.core.losses.live import changed_by_hand
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.fit import plan_fit
 from shoal.core.schedule.proposals import Proposals
-from shoal.errors import InvalidArgument
-from shoal.lib.json_types import Json
+from shoal.errors import Conflict, InvalidArgument
+from shoal.language.predecessor import OLD_COMMAND
 from shoal.lib.threads import PLANNING_THREADS
-from shoal.manager.control.dry_run.forecast import ServiceForecast, forecast_deployment, forecast_rollback
+from shoal.manager.control.dry_run.forecast import forecast_rollback, forecast_services
 from shoal.manager.control.dry_run.obstacles import StackCheck, check_stack
 from shoal.manager.control.dry_run.removal import forecast_removal
 from shoal.manager.control.sightings import look_before_update
 from shoal.manager.lookup import find_service
 from shoal.manager.rebalance import check_replicated
-from shoal.model.requests import DeploymentRequest, FitRequest, RemovalRequest, StackCheckRequest
+from shoal.model.requests import FitRequest, PreviewRequest, RemovalRequest, StackCheckRequest
 from shoal.model.tokens import DEPLOY, READ, VIEW
-from shoal.store.view import View
 
 
 async def history(request: web.Request) -> web.Response:
@@ -78,7 +77,7 @@ async def preview_rollback(request: web.Request) -> web.Response:
     view, service = await read_object(request, find_service)
     now_ns = require_manager(request).store.clock.now_ns()
     forecast = await PLANNING_THREADS.run(forecast_rollback, view.copy(), service, revision, now_ns)
-    return json_response(_forecast_view(forecast) | {"Losses": forecast.losses})
+    return json_response(forecast_view(forecast) | {"Losses": forecast.losses})
 
 
 async def roll_back(request: web.Request) -> web.Response:
@@ -112,30 +111,14 @@ async def rebalance(request: web.Request) -> web.Response:
     return json_response(proposal_view(view, service, proposal))
 
 
-async def preview_deployment(request: web.Request) -> web.Response:
-    """Return what a deployment would do to existing secrets, configs, services and tasks."""
-    body = await read_body(request, DeploymentRequest)
-    view = await read_view(request)
-    now_ns = require_manager(request).store.clock.now_ns()
-    return json_response(await PLANNING_THREADS.run(_deployment_view, view.copy(), body, now_ns))
-
-
-def _deployment_view(view: View, body: DeploymentRequest, now_ns: int) -> Json:
-    forecast = forecast_deployment(view, body, now_ns)
-    payloads = [
-        {"Kind": each.kind, "Name": each.name, "HasNewData": each.has_new_data, "IsRolledOut": each.is_rolled_out}
-        for each in forecast.payloads
-    ]
-    services = [_forecast_view(each) for each in forecast.services]
-    return {
-        "Payloads": payloads,
-        "Services": services,
-        "Refusals": forecast.refusals,
-        "Unchanged": forecast.unchanged,
-        "Time": time_text(now_ns),
-        "ChangedByHand": changed_by_hand(view, [(each.before, each.after) for each in forecast.services]),
-        "Effects": forecast.effects,
-    }
+async def preview_services(request: web.Request) -> web.Response:
+    """Return what writing some services would do to their tasks, and why it would be refused."""
+    body = await read_body(request, PreviewRequest)
+    if body.stack:
+        raise Conflict(OLD_COMMAND)
+    view, now_ns = await read_view(request), require_manager(request).store.clock.now_ns()
+    forecasts, refusals = await PLANNING_THREADS.run(forecast_services, view.copy(), body.services, now_ns)
+    return json_response({"Services": list(map(forecast_view, forecasts)), "Refusals": refusals})
 
 
 async def preview_fit(request: web.Request) -> web.Response:
@@ -181,32 +164,10 @@ async def _check(request: web.Request, body: StackCheckRequest) -> StackCheck:
     return await check_stack(view, manager.remote_containers, body, near_node_id, manager.store.clock.now_ns())
 
 
-async def outdated_nodes(_request: web.Request) -> web.Response:
-    """The command of 0.8 takes a manager without this route for one that can't mount the files of a project."""
-    return json_response([])
-
-
-def _forecast_view(forecast: ServiceForecast) -> Json:
-    return {
-        "Name": forecast.after.name,
-        "Before": service_spec_view(forecast.before),
-        "After": service_spec_view(forecast.after),
-        "Replaced": forecast.replaced,
-        "Kept": forecast.kept,
-        "Stopped": forecast.stopped,
-        "Started": forecast.started_count,
-        "Canaries": forecast.canaries,
-        "NewData": forecast.new_data,
-        "Warnings": forecast.warnings,
-        "IsRun": forecast.is_run,
-    }
-
-
 ROUTES = (
-    Route("GET", "/shoal/stacks/outdated-nodes", outdated_nodes, DEPLOY),
     Route("POST", "/shoal/services/fit", preview_fit, DEPLOY),
     Route("POST", "/shoal/removals/plan", preview_removal, DEPLOY),
-    Route("POST", "/shoal/stacks/plan", preview_deployment, DEPLOY),
+    Route("POST", "/shoal/stacks/plan", preview_services, DEPLOY),
     Route("POST", "/shoal/stacks/check", preview_stack, DEPLOY),
     Route("GET", "/shoal/services/{id}/rebalance", preview_rebalancing, READ),
     Route("POST", "/shoal/services/{id}/rebalance", rebalance, DEPLOY, Scope.LEADER),

@@ -20,22 +20,15 @@ from shoal.api.requests import (
 from shoal.api.responses import ENCODED_SERVICES, empty_response, json_response, list_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.service import service_status, service_view
-from shoal.core.data.backups.checks import password_warnings, shared_storage_warnings
 from shoal.core.data.backups.coverage import ended_backups
-from shoal.core.data.volumes.overlap import overlap_warning
-from shoal.core.data.volumes.writers import split_warnings, writer_warnings
-from shoal.core.images.auto_update import following_warning
-from shoal.core.networks.aliases import alias_warnings
-from shoal.core.routes.admission import route_warnings
+from shoal.core.data.volumes.writers import writer_warnings
 from shoal.core.scaling.specs import scaling_warnings
-from shoal.core.services.drivers import missing_drivers
-from shoal.core.validation.service import warnings_of
 from shoal.errors import InvalidArgument
-from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.json_types import Json
 from shoal.manager.control.node_questions import check_volume_changes, record_volumes_of_plugins
 from shoal.manager.control.service_plans import ROLLBACK_PREVIOUS, ServiceUpdate, previous_spec
 from shoal.manager.control.sightings import look_before_update
+from shoal.manager.control.spec_warnings import spec_warnings
 from shoal.manager.lookup import find_service
 from shoal.model.objects import Node, Service
 from shoal.model.specs import ServiceMode, ServiceSpec
@@ -109,27 +102,11 @@ async def create(request: web.Request) -> web.Response:
     await record_volumes_of_plugins(manager.store, manager.remote_containers, spec)
     control, view = manager.control, manager.store.view
     service_id = await control.create_service(spec, registry_auth(request), actor_of(request), deployment_of(request))
-    warnings = _warnings(view, spec)
+    warnings = spec_warnings(view, spec)
     if (service := view.service(service_id)) is not None:
         warnings += scaling_warnings(spec, None, service) + ended_backups(view, None, service)
-        if not service.deployment_id.startswith(CHECKED_DEPLOYMENT):
-            warnings += writer_warnings(view, service)
+        warnings += writer_warnings(view, service)
     return json_response({"ID": service_id, "Warnings": warnings or None}, status=201)
-
-
-def _warnings(view: View, spec: ServiceSpec) -> list[str]:
-    # not a refusal, since the plugin may be installed afterwards
-    missing = missing_drivers(view.find(Node), (spec,))
-    return [
-        *warnings_of(spec),
-        *alias_warnings(view, spec.name),
-        *split_warnings(view, spec.name),
-        *filter(None, [overlap_warning(view, spec), following_warning(spec)]),
-        *password_warnings(view, spec),
-        *shared_storage_warnings(view, spec),
-        *route_warnings(view, spec),
-        *(f"{text}, or install its plugin; until then tasks wait" for text in missing.values()),
-    ]
 
 
 async def inspect(request: web.Request) -> web.Response:
@@ -156,10 +133,9 @@ async def update(request: web.Request) -> web.Response:
         else await check_volume_changes(manager.store.view, manager.remote_containers, spec)
     )
     await record_volumes_of_plugins(manager.store, manager.remote_containers, spec)
-    if not change.deployment_id.startswith(CHECKED_DEPLOYMENT):
-        await look_before_update(manager.store, manager.remote_containers, [spec])
+    await look_before_update(manager.store, manager.remote_containers, [spec])
     warnings += await control.update_service(request.match_info["id"], change, actor_of(request))
-    return json_response({"Warnings": _warnings(manager.store.view, spec) + warnings or None})
+    return json_response({"Warnings": spec_warnings(manager.store.view, spec) + warnings or None})
 
 
 async def remove(request: web.Request) -> web.Response:

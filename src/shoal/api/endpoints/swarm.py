@@ -24,7 +24,7 @@ from shoal.errors import InvalidArgument, Unauthenticated
 from shoal.language.golang_json import decode_body
 from shoal.manager.control.requests import Rotation
 from shoal.manager.lookup import require_cluster
-from shoal.model.actions import FEATURE_LEVEL
+from shoal.model.actions import HIGHEST_LEVEL
 from shoal.model.requests import (
     AddressesRequest,
     BackupRequest,
@@ -153,7 +153,7 @@ async def show_session(request: web.Request) -> web.Response:
 async def show_levels(request: web.Request) -> web.Response:
     """Return the feature level that this daemon knows, and on a manager the one that the swarm's state needs."""
     cluster = (await read_view(request)).cluster() if request.app[CONTEXT].manager() is not None else None
-    return json_response({"Known": FEATURE_LEVEL, "Stored": cluster.feature_level if cluster else 0})
+    return json_response({"Known": HIGHEST_LEVEL, "Stored": cluster.feature_level if cluster else 0})
 
 
 async def set_addresses(request: web.Request) -> web.Response:

@@ -47,7 +47,7 @@ _ERASING = (("DELETE", "/shoal/stacks/{name}/deployments"), ("DELETE", "/shoal/s
 _NAMES_IMAGES = ("/build", "/images/{name:.+}/tag")
 # the store records what these change; the others change nothing or belong to an earlier request
 _UNNOTED = re.compile(
-    r"(/shoal)?/(services|secrets|configs|stacks|tokens|audit|exec)\b.*|/networks/(create|\{id\})|.*/(resize|wait|pieces|reuse|inputs)"
+    r"(/shoal)?/(services|secrets|configs|stacks|tokens|audit|exec|distribution)\b.*|/networks/(create|\{id\})|.*/(resize|wait|pieces|reuse|inputs)"
 )
 
 

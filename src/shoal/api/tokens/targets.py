@@ -24,9 +24,9 @@ from shoal.manager.lookup import find_container, find_object, find_service, find
 from shoal.model.containers.project_files import (
     MountQuestions,
 )
-from shoal.model.deployments import DeploymentStart
 from shoal.model.objects import Config, Network, Secret, Service
-from shoal.model.requests import DeploymentRequest, ExecRequest, RemovalRequest, StackCheckRequest, StackRunRequest
+from shoal.model.releases import ReleaseRequest
+from shoal.model.requests import ExecRequest, PreviewRequest, RemovalRequest, StackCheckRequest, StackRunRequest
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 from shoal.model.tokens import DEPLOY, Token
 from shoal.store.view import View
@@ -62,7 +62,7 @@ async def confine(request: web.Request, route: Route, view: View, scope: TokenSc
         raise Refused("the metrics are of all stacks", [Need("/metrics", "stack", "'*'")])
     if noun == "removals":
         removed = _own_removals(await read_body(request, RemovalRequest), ScopedView(view, scope.owns))
-        await PLANNING_THREADS.run(_check_writes, view.copy(), scope.token, (), (), removed)
+        await PLANNING_THREADS.run(_check_writes, view.copy(), scope.token, (), removed)
     elif request.method == "POST" and route.path != CHECKED_BY_STORE:
         await check_body(request, route, view, scope)
 
@@ -97,7 +97,7 @@ def _image_name_check(view: View, scope: TokenScope) -> Callable[[str], None]:
 def _confine_images(request: web.Request, noun: str, view: View, scope: TokenScope) -> None:
     name, query = request.match_info.get("name"), request.query
     if noun == "distribution":
-        is_hidden = scope.hides_image(name or "")
+        is_hidden = name is not None and scope.hides_image(name)
     else:
         is_hidden = name is not None and not scope.owns_image(name)
     if is_hidden:
@@ -121,7 +121,6 @@ def _confine_images(request: web.Request, noun: str, view: View, scope: TokenSco
 async def check_body(request: web.Request, route: Route, view: View, scope: TokenScope) -> None:
     """Check what never reaches the store, or is examined before it does."""
     specs: Sequence[OwnedSpec] = ()
-    names: Sequence[str] = ()
     removed: Sequence[str] = ()
     if route.path == "/networks/create":
         specs = [await read_body(request, NetworkSpec)]
@@ -135,10 +134,10 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
     elif route.path == "/shoal/stacks/{name}/run":
         specs = [(await read_body(request, StackRunRequest)).spec]
     elif route.path == "/shoal/stacks/plan":
-        plan = await read_body(request, DeploymentRequest)
-        specs, removed = [*plan.services, *plan.secrets, *plan.configs], plan.removed
-        if plan.stack and not scope.covers(plan.stack):
-            raise Refused(f"stack {plan.stack[:64]}", [Need("Stack", "stack", plan.stack[:64])])
+        specs = (await read_body(request, PreviewRequest)).services
+    elif route.path == "/shoal/stacks/{name}/release":
+        release = await read_body(request, ReleaseRequest)
+        specs, removed = [*release.services, *release.networks, *release.secrets, *release.configs], release.removed
     elif route.path in ("/shoal/stacks/check", "/shoal/services/fit"):
         check = await read_body(request, StackCheckRequest)
         specs, removed = [*check.services, *check.networks], check.removed
@@ -147,13 +146,10 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
         for mount in (await read_body(request, MountQuestions)).mounts:
             if not scope.is_granted("bind", mount.source):
                 raise Refused(f"mount {mount.name}", [Need("Mounts.Source", "bind", mount.source)])
-    elif route.path == "/shoal/stacks/{name}/deployments":
-        start = await read_body(request, DeploymentStart)
-        names, removed = start.services, start.to_prune
-    if len(specs) + len(names) + len(removed) <= 1:
-        _check_writes(view, scope.token, specs, names, removed)
+    if len(specs) + len(removed) <= 1:
+        _check_writes(view, scope.token, specs, removed)
     else:
-        await PLANNING_THREADS.run(_check_writes, view.copy(), scope.token, specs, names, removed)
+        await PLANNING_THREADS.run(_check_writes, view.copy(), scope.token, specs, removed)
 
 
 def _own_removals(removal: RemovalRequest, own: View) -> list[str]:
@@ -167,11 +163,9 @@ def _own_removals(removal: RemovalRequest, own: View) -> list[str]:
     return [find_service(own, id_).spec.name for id_ in removal.services]
 
 
-def _check_writes(
-    view: View, token: Token, specs: Sequence[OwnedSpec], names: Sequence[str], removed: Sequence[str]
-) -> None:
+def _check_writes(view: View, token: Token, specs: Sequence[OwnedSpec], removed: Sequence[str]) -> None:
     scope = TokenScope(view, token)
-    for name in (*names, *removed):
+    for name in removed:
         if not (scope.owns(stored) if (stored := view.service_named(name)) else scope.owns_name(name)):
             raise NotFound(f"service {name} not found")
     admission, settings = Admission(view, scope.token), settings_of(view.cluster())

@@ -19,7 +19,7 @@ from shoal.store.view import View
 
 def deployment_view(deployment: StackDeployment) -> Json:
     services = {
-        name: "created" if not each.before else "updated" if each.after or not deployment.is_finished else "removed"
+        name: "created" if not each.before else "updated" if each.after else "removed"
         for name, each in deployment.changes.items()
     }
     effects = {"Effects": deployment.effects, "UndoEffects": deployment.state.undo_effects}
@@ -33,7 +33,7 @@ def head_view(deployment: DeploymentHead) -> Json:
         "Number": deployment.number,
         "CreatedAt": time_text(deployment.at_ns),
         "Author": deployment.author,
-        "Note": deployment.note if deployment.is_finished else "unfinished",
+        "Note": deployment.note,
         "Outcome": outcome_of(state),
         "Phase": state.phase,
         "Commit": deployment.commit,

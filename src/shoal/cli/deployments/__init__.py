@@ -1,5 +1,5 @@
-"""The client's part of a deployment: `shoal deploy` (`project.py`), `stack deploy` (`stack.py`) and `rollback`.
+"""The client's part of a deployment: `shoal deploy`, `stack deploy` and `rollback`.
 
-A deployment waits for its `turn`, goes through `preparation`, and is entered in the history (`recording`) around its
-`writing`. The leader then reaches the verdict, which the client only shows (`following`).
+A deployment (`workflow`) waits for its `turn`. Then come `reading`, `uploading`, the `plan`, `asking` and `sending`.
+The leader writes the `release` and reaches the verdict, which the client only shows (`following`).
 """

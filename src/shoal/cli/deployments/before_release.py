@@ -13,13 +13,15 @@ from contextlib import redirect_stdout
 import click
 
 from shoal.cli.deployments.effects.consent import Consent
+from shoal.cli.deployments.plan import Plan, make_plan
 from shoal.cli.deployments.policy import STACK_DEPLOY
-from shoal.cli.deployments.preparation import PreparedDeployment, Request, prepare_deployment
-from shoal.cli.deployments.writing import apply_changes, uses_payload, with_ids
+from shoal.cli.deployments.reading import Request, read_draft
+from shoal.cli.deployments.uploading import build_and_upload
 from shoal.cli.services.one_off import one_off_request, run_one_off
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.files import load_project, read_project
+from shoal.cli.stacks.git.checkout import Checkout
 from shoal.cli.stacks.image_choices import warn_of_replaced_images
 from shoal.cli.stacks.options import LoginSending, project_selection, stack_options
 from shoal.cli.stacks.project_files.uploads import deployed_files, shown
@@ -66,8 +68,12 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
     # standard output is the command's, which may be a dump
     with redirect_stdout(sys.stderr):
         consent = Consent(is_given=False, is_dry_run=True)
-        request = Request(options, stack, consent, is_stack_named=True, stored=stored, changes_services=False)
-        plan = prepare_deployment(request, will_deploy=True)
+        request = Request(
+            options, STACK_DEPLOY, stack, consent, is_stack_named=True, stored=stored, changes_services=False
+        )
+        draft = read_draft(request)
+        build_and_upload(draft)
+        plan = make_plan(draft, Checkout())
         if name not in plan.specs:
             raise InvalidArgument(f"the files have no service {service}: check its name")
         if obstacles := plan.refusals():
@@ -75,25 +81,30 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
         spec = plan.specs[name]
         plan.logins.announce()
         _provide_objects(plan, spec)
-        if not plan.current.by_kind["service"]:
+        if not draft.current.by_kind["service"]:
             # the project may be live under another name, and a dump of empty volumes would succeed
             consequence = f"its volumes may be empty, and what {service} depends on isn't running"
             click.echo(f"warning: the stack {stack} isn't deployed, so {consequence}", err=True)
     headers = plan.logins.headers(spec["Labels"][IMAGE_LABEL])
-    body |= {"Spec": with_ids(plan.current, spec), "WithVolumes": True}
+    body |= {"Spec": spec, "WithVolumes": True}
     # only a deployment may begin to write to a folder that exists
-    created = [path for path, _ in plan.findings.folders if path in plan.desired.filled_paths]
-    body |= {"Folders": plan.desired.relative_folders, "Filled": created}
-    run_one_off(plan.current.client, f"/shoal/stacks/{stack}/run", body, headers)
+    created = [path for path, _ in plan.findings.folders if path in draft.desired.filled_paths]
+    body |= {"Folders": draft.desired.relative_folders, "Filled": created}
+    run_one_off(draft.current.client, f"/shoal/stacks/{stack}/run", body, headers)
 
 
-def _provide_objects(plan: PreparedDeployment, spec: ReadOnlyJson) -> None:
+def _provide_objects(plan: Plan, spec: ReadOnlyJson) -> None:
     """Create the networks, secrets and configs that are new. Changing one would restart the services that use it."""
+    draft = plan.draft
     needed = [change for change in plan.changes if _is_needed(change, spec)]
-    apply_changes(plan.current, plan.desired, {}, [change for change in needed if change.action == CREATE], plan.logins)
+    bodies = {"network": draft.desired.networks, "secret": draft.desired.secrets, "config": draft.desired.configs}
+    for change in needed:
+        if change.action == CREATE:
+            click.echo(f"Creating {change.kind} {change.name}")
+            draft.current.client.post(f"/{change.kind}s/create", bodies[change.kind][change.name])
     for files in sent_files(spec["TaskTemplate"]["ContainerSpec"].get("Labels") or {}).values():
-        is_shared = not files.is_mounted and plan.current.by_kind["service"]
-        if is_shared and files not in deployed_files(plan.current, files.name):
+        is_shared = not files.is_mounted and draft.current.by_kind["service"]
+        if is_shared and files not in deployed_files(draft.current, files.name):
             click.echo(f"warning: the command gets {shown(files.name)} as it is before the release", err=True)
     for change in needed:
         if change.has_new_data:
@@ -107,4 +118,6 @@ def _provide_objects(plan: PreparedDeployment, spec: ReadOnlyJson) -> None:
 def _is_needed(change: PlannedChange, spec: ReadOnlyJson) -> bool:
     if change.kind == "network":
         return any(network["Target"] == change.name for network in spec["TaskTemplate"]["Networks"])
-    return change.kind != "service" and uses_payload(spec, change.kind, change.name)
+    word = change.kind.capitalize()
+    references = spec["TaskTemplate"]["ContainerSpec"].get(f"{word}s", ())
+    return any(reference[f"{word}Name"] == change.name for reference in references)

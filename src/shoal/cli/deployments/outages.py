@@ -19,7 +19,10 @@ def despite_outages(request: Callable[[], Any], seconds: float = OUTAGE_SECONDS)
         try:
             return request()
         except (DaemonUnreachable, RemoteError) as error:
-            is_refusal = isinstance(error, RemoteError) and error.http_status != HTTPStatus.SERVICE_UNAVAILABLE
-            if is_refusal or time.monotonic() >= deadline:
+            if not is_outage(error) or time.monotonic() >= deadline:
                 raise
         time.sleep(RETRY_SECONDS)
+
+
+def is_outage(error: DaemonUnreachable | RemoteError) -> bool:
+    return not isinstance(error, RemoteError) or error.http_status == HTTPStatus.SERVICE_UNAVAILABLE

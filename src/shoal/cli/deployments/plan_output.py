@@ -6,26 +6,28 @@ from collections import Counter
 
 import click
 
+from shoal.cli.deployments.asking import warn
 from shoal.cli.deployments.effects.output import print_summary, print_warnings
+from shoal.cli.deployments.plan import Plan
 from shoal.cli.deployments.ports import opened_ports
-from shoal.cli.deployments.preparation import PreparedDeployment, fail_plan
-from shoal.compose.plan import CREATE, KEEP, REMOVE, UPDATE, PlannedChange
+from shoal.cli.deployments.reading import fail_plan
+from shoal.compose.plan import CREATE, KEEP, REFUSED, REMOVE, UPDATE, PlannedChange
 from shoal.core.effects.harm import harmful
 
-_MARKS = {CREATE: "+", UPDATE: "~", KEEP: " ", REMOVE: "-"}
+_MARKS = {CREATE: "+", UPDATE: "~", KEEP: " ", REMOVE: "-", REFUSED: "!"}
 
 
-def show_plan(plan: PreparedDeployment) -> None:
+def show_plan(plan: Plan) -> None:
     """Print a plan, and exit with 1 if the deployment would be refused."""
     for path, where in plan.findings.folders:
         click.echo(f"+ {plan.kind_of(path)} {path} is created on {where}")
-    for phrase in opened_ports(plan.current, plan.desired):
+    for phrase in opened_ports(plan.draft.current, plan.draft.desired):
         click.echo(f"+ publishes {phrase}")
     _print_changes(plan.changes)
-    print_summary(plan.desired.name, plan.effects)
+    print_summary(plan.draft.desired.name, plan.effects)
     for notice in plan.findings.notices:
         click.echo(notice)
-    plan.warn(plan.findings.warnings)
+    warn(plan, plan.findings.warnings)
     # a service that is refused has no tasks to find room for
     refused = {obstacle.name for obstacle in plan.findings.obstacles}
     shortages = plan.lines(shortage for shortage in plan.findings.shortages if shortage.name not in refused)
@@ -39,6 +41,8 @@ def show_plan(plan: PreparedDeployment) -> None:
 
 
 def _outcome_text(change: PlannedChange) -> str:
+    if change.action == REFUSED:
+        return "is refused"
     what = {CREATE: "is created", UPDATE: "is updated", KEEP: "is kept", REMOVE: "is removed"}[change.action]
     if change.awaits_build and change.action == KEEP:
         return "depends on its build"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from functools import partial
 
 import click
 
@@ -10,6 +11,7 @@ from shoal.cli.deployments.task_logs import recipe_notes
 from shoal.cli.deployments.wording import warnings_of
 from shoal.cli.stacks.recipes import role_of
 from shoal.client.connection import Client
+from shoal.client.parallel import in_parallel
 from shoal.compose.recipes.postgres import APPLY
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
@@ -26,8 +28,8 @@ def remarks_of_tasks(client: Client, stack: str, written: Mapping[str, ReadOnlyJ
     if not written:
         return []
     of_stack = {"filters": {"label": [f"{NAMESPACE_LABEL}={stack}"]}}
-    names = {service["ID"]: service["Spec"]["Name"] for service in client.get("/services", of_stack)}
-    tasks, notes = client.get("/tasks", of_stack), []
+    services, tasks = in_parallel(partial(client.get, "/services", of_stack), partial(client.get, "/tasks", of_stack))
+    names, notes = {service["ID"]: service["Spec"]["Name"] for service in services}, []
     for service_id, name in names.items():
         if name not in written:
             continue

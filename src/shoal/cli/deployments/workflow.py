@@ -1,4 +1,7 @@
-"""The steps of `shoal deploy` and `shoal stack deploy`, and of their plans. `policy.py` has their differences."""
+"""The steps of `shoal deploy` and `shoal stack deploy`, and of their plans: read, plan, ask, send.
+
+`policy.py` has the differences of the two commands.
+"""
 
 from __future__ import annotations
 
@@ -6,22 +9,28 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
+import click
+
 from shoal.cli.deployments import project as until_verdict
+from shoal.cli.deployments.asking import ask
 from shoal.cli.deployments.effects.consent import Consent
+from shoal.cli.deployments.plan import make_plan
 from shoal.cli.deployments.plan_output import show_plan
 from shoal.cli.deployments.policy import DeploymentPolicy
-from shoal.cli.deployments.preparation import Request, prepare_deployment
-from shoal.cli.deployments.recording import Recording
-from shoal.cli.deployments.turn import turn_for
+from shoal.cli.deployments.reading import Draft, Request, read_draft
+from shoal.cli.deployments.sending import announce_ports, lines_about_objects, send
+from shoal.cli.deployments.turn import Turn, turn_for
+from shoal.cli.deployments.uploading import build_and_upload, name_files
 from shoal.cli.deployments.waiting import wait_for_verdict
 from shoal.cli.deployments.wording import unchecked_text
 from shoal.cli.project_names import check_is_no_service, stack_name
 from shoal.cli.session import connect
 from shoal.cli.stacks.files import read_project
-from shoal.cli.stacks.git.checkout import paths_of, read_checkout
+from shoal.cli.stacks.git.checkout import Checkout, paths_of, read_checkout
 from shoal.cli.stacks.options import stack_options
 from shoal.cli.stacks.stored_variables import stored_variables
 from shoal.client.connection import DaemonUnreachable, RemoteError
+from shoal.client.parallel import in_parallel
 from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.lib.json_types import Json
 
@@ -31,7 +40,9 @@ def plan(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
     with _file_errors_first(request):
         request = request._replace(stored=stored_variables(request.stack))
     _check_name(request, given, policy)
-    show_plan(prepare_deployment(request))
+    draft = read_draft(request)
+    name_files(draft)
+    show_plan(make_plan(draft, _checkout_of(draft)))
 
 
 def deploy(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
@@ -45,30 +56,44 @@ def deploy(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
         with _file_errors_first(request):
             turn = held.enter_context(turn_for(client, stack, given["timeout"], takes_over=bool(given["take_over"])))
             # only now, since they may change while this deployment waits for another
-            request = request._replace(stored=stored_variables(stack) if turn.has_variables else None)
+            stored, node_name = in_parallel(
+                lambda: stored_variables(stack) if turn.has_variables else None,
+                lambda: client.get("/info")["Name"] if policy.undoes_failure else "",
+            )
+            request = request._replace(stored=stored)
         _check_name(request, given, policy)
         if policy.undoes_failure:
-            until_verdict.deploy(request, turn, given, began_at)
-            return
-        prepared = prepare_deployment(request, will_deploy=True)
-        prepared.announce()
-        checkout = read_checkout(prepared.project.directory, paths_of(prepared.project))
-        recording = Recording(client, turn, checkout, undoes_failure=False, awaits_verdict=policy.waits)
-        prepared.write(recording)
-        prepared.announce_ports()
-        if policy.waits and prepared.specs:
-            # if nothing was written, the verdict of the last deployment stands for this one
-            number, unchanged = recording.number or turn.last_number, prepared.current.unchanged_at
-            quiet = bool(given["quiet"])
-            wait_for_verdict(client, stack, number, prepared.specs, unchanged, given["timeout"], quiet=quiet)
-        if prepared.current.unchecked_images:
-            raise ShoalError(unchecked_text(prepared.current.unchecked_images))
+            until_verdict.deploy(request, turn, node_name, given, began_at)
+        else:
+            _deploy_stack(request, turn, given)
+
+
+def _deploy_stack(request: Request, turn: Turn, given: Json) -> None:
+    draft = read_draft(request)
+    build_and_upload(draft)
+    planned = make_plan(draft, _checkout_of(draft), turn)
+    ask(planned)
+    planned, number = send(planned)
+    for line in lines_about_objects(planned):
+        click.echo(line)
+    announce_ports(planned)
+    if request.policy.waits and planned.specs:
+        # if nothing was written, the verdict of the last deployment stands for this one
+        number, unchanged = number or turn.last_number, planned.answer.unchanged
+        client, quiet = draft.current.client, bool(given["quiet"])
+        wait_for_verdict(client, request.stack, number, planned.specs, unchanged, given["timeout"], quiet=quiet)
+    if draft.current.unchecked_images:
+        raise ShoalError(unchecked_text(draft.current.unchecked_images))
+
+
+def _checkout_of(draft: Draft) -> Checkout:
+    return read_checkout(draft.project.directory, paths_of(draft.project))
 
 
 def _request(given: Json, name: str | None, policy: DeploymentPolicy, *, is_dry_run: bool) -> Request:
     options, stack = stack_options(given, policy.building, policy.login_sending), stack_name(name, given)
     consent = Consent(is_given=bool(given["accept_losses"]), is_dry_run=is_dry_run)
-    return Request(options, stack, consent, is_stack_named=name is not None, needs_services=policy.undoes_failure)
+    return Request(options, policy, stack, consent, is_stack_named=name is not None, is_dry_run=is_dry_run)
 
 
 def _check_name(request: Request, given: Json, policy: DeploymentPolicy) -> None:
@@ -83,7 +108,7 @@ def _file_errors_first(request: Request) -> Iterator[None]:
         yield
     except (DaemonUnreachable, RemoteError) as error:
         try:
-            prepare_deployment(request)
+            read_draft(request)
         except (InvalidArgument, NotFound) as in_files:
             caveat = f"The files were read without any variables that the swarm may have for them: {error.message}"
             raise InvalidArgument(f"{in_files.message}\n{caveat}") from None

@@ -37,15 +37,35 @@ def resolve_image(
     try:
         found = client.get(f"/distribution/{image}/json", None, headers)
     except RemoteError as error:
-        failed = ResolvedImage(
-            image, error=error.message, is_refused=error.http_status != HTTPStatus.SERVICE_UNAVAILABLE
-        )
+        failed = _unresolved(image, error.message, error.http_status)
         if not quiet:
             warn_of_missing_digest(failed)
         return failed
-    pinned = image if "@" in image else f"{image}@{found['Descriptor']['digest']}"
-    platforms = placement_platforms(found.get("Platforms") or ())
-    return ResolvedImage(pinned, platforms, is_refused=bool(found.get("RefusedByRegistry")))
+    return _resolved(image, found)
+
+
+def resolve_images(client: Client, registry_auths: Mapping[str, str]) -> dict[str, ResolvedImage]:
+    """Like `resolve_image`, in one request and without warnings. `registry_auths`: empty for a name without a login."""
+    if not registry_auths:
+        return {}
+    lookups = {"Names": list(registry_auths), "RegistryAuths": registry_auths}
+    answers = client.post("/shoal/distribution/manifests", lookups)
+    return {
+        image: _resolved(image, each["Manifest"])
+        if "Manifest" in each
+        else _unresolved(image, each["Error"], each["Status"])
+        for image, each in answers.items()
+    }
+
+
+def _resolved(image: str, manifest: Mapping[str, Any]) -> ResolvedImage:
+    pinned = image if "@" in image else f"{image}@{manifest['Descriptor']['digest']}"
+    platforms = placement_platforms(manifest.get("Platforms") or ())
+    return ResolvedImage(pinned, platforms, is_refused=bool(manifest.get("RefusedByRegistry")))
+
+
+def _unresolved(image: str, message: str, http_status: int) -> ResolvedImage:
+    return ResolvedImage(image, error=message.rstrip(), is_refused=http_status != HTTPStatus.SERVICE_UNAVAILABLE)
 
 
 def warn_of_missing_digest(failed: ResolvedImage) -> None:

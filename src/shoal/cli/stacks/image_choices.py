@@ -7,18 +7,15 @@ answer depends on its `pull_policy`, on --build, and on whether the swarm or a r
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from functools import cache
-from http import HTTPStatus
 from typing import NamedTuple
 
 import click
 
-from shoal.cli.registry_logins import read_logins
-from shoal.cli.stacks.objects import found_by_stack
+from shoal.cli.stacks.image_sources import registry_digest_of, sources_of
 from shoal.cli.stacks.resolved_specs import specs_to_send
 from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
-from shoal.client.connection import Client, RemoteError
+from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild, image_builds
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.converting.pre_start import with_images_of_services, with_releases
@@ -31,6 +28,7 @@ from shoal.language.image_reference import has_registry
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.base import replace
+from shoal.model.containers.image_lookups import ImageSources
 from shoal.model.deployments import Remark
 
 
@@ -56,7 +54,7 @@ class ImageChoices(NamedTuple):
     ) -> dict[str, ReadOnlyJson]:
         """Like `specs_to_send`. `resolve` is that of the flag, which comes before a policy."""
         present = {name: service["Spec"] for name, service in current.by_kind["service"].items()}
-        groups: dict[str, dict[str, Json]] = {}
+        services, whens = dict[str, Json](), dict[str, str]()
         for name, spec in stack.services.items():
             image = spec["Labels"][IMAGE_LABEL]
             choice = self.by_service.get(name) or self.by_image.get(image, Choice())
@@ -66,11 +64,9 @@ class ImageChoices(NamedTuple):
             if choice.resolve == "changed" and when != "always" and user not in ("", name):
                 # it takes the image that another service of the stack runs under this name
                 digest = present[user]["TaskTemplate"]["ContainerSpec"]["Image"].partition("@")[2]
-            groups.setdefault(when, {})[name] = _pinned(spec, digest)
-        found: dict[str, ReadOnlyJson] = {}
-        for when, services in groups.items():
-            found |= specs_to_send(current, replace(stack, services=services), resolve=when, logins=logins, quiet=quiet)
-        return with_releases(with_images_of_services({name: found[name] for name in stack.services}), present)
+            services[name], whens[name] = _pinned(spec, digest), when
+        found = specs_to_send(current, replace(stack, services=services), resolve=whens, logins=logins, quiet=quiet)
+        return with_releases(with_images_of_services(found), present)
 
 
 def _pinned(spec: Json, digest: str) -> Json:
@@ -82,33 +78,63 @@ def _pinned(spec: Json, digest: str) -> Json:
     return {**spec, "TaskTemplate": {**template, "ContainerSpec": container}}
 
 
-def choose_images(
-    client: Client, project: Project, stack: Stack, building: Building, problems: Problems
-) -> ImageChoices:
-    """Print the warnings; errors go to `problems`."""
+class ImageWishes(NamedTuple):
+    """What the files and flags ask for. `builds`: of images without a name. `policies`: for those with one."""
+
+    building: Building
+    builds: tuple[ImageBuild, ...]
+    policies: Mapping[str, str]
+
+
+def read_image_wishes(project: Project, stack: Stack, building: Building, problems: Problems) -> ImageWishes:
+    """Needs no swarm. Errors go to `problems`."""
     builds, policies = tuple[ImageBuild, ...](), {}
-    # the errors of the files come first, and need no swarm
     with problems.caught():
         policies = named_images(project)
         if building != Building.NOTHING:
             builds = image_builds(project, stack.name, only_unnamed=True)
-    present = cache(lambda: found_by_stack(client, "service", stack.name))
+    return ImageWishes(building, builds, policies)
 
-    def deployed_user(name: str, image: str) -> Json | None:
-        specs = {other: service["Spec"] for other, service in present().items()}
-        return present().get(user_of_image(specs, name, image))
 
-    choices: dict[str, tuple[str, Choice]] = {}
-    for service, policy in policies.items():
+class _Question(NamedTuple):
+    """A service whose image depends on where that can be had. `deployed`: the service that runs it at present."""
+
+    image: str
+    policy: str
+    building: Building
+    deployed: Json | None
+
+
+def _open_questions(current: CurrentStack, project: Project, stack: Stack, wishes: ImageWishes) -> dict[str, _Question]:
+    present = current.by_kind["service"]
+    specs, questions = {name: service["Spec"] for name, service in present.items()}, {}
+    for service, policy in wishes.policies.items():
         has_build = bool(project.values["services"][service].get("build"))
-        own_building = building if has_build else Building.NOTHING
+        building = wishes.building if has_build else Building.NOTHING
         name = scoped_name(stack.name, service)
         if name not in stack.services:
             continue
         image = stack.services[name]["Labels"][IMAGE_LABEL]
-        if policy or own_building in (Building.USUAL, Building.EVERYTHING) or (has_build and has_registry(image)):
-            sources = Sources() if policy == BUILD else _sources(client, image, deployed_user(name, image), policy)
-            choices[service] = image, choose_image(image, policy, own_building, sources)
+        if policy or building in (Building.USUAL, Building.EVERYTHING) or (has_build and has_registry(image)):
+            questions[service] = _Question(image, policy, building, present.get(user_of_image(specs, name, image)))
+    return questions
+
+
+def choose_images(
+    current: CurrentStack, project: Project, stack: Stack, wishes: ImageWishes, problems: Problems
+) -> ImageChoices:
+    """Print the warnings; errors go to `problems`."""
+    builds, questions = wishes.builds, _open_questions(current, project, stack, wishes)
+    asked = [question for question in questions.values() if question.policy != BUILD]
+    running = (_running_image(question.deployed) for question in asked if question.deployed is not None)
+    found = sources_of(current.client, [*(question.image for question in asked), *running])
+    choices: dict[str, tuple[str, Choice]] = {}
+    for service, (image, policy, building, deployed) in questions.items():
+        sources = Sources()
+        if policy != BUILD:
+            runs_published = deployed is not None and _runs_published(current, deployed, found)
+            sources = _sources(current.client, image, found[image], runs_published=runs_published)
+        choices[service] = image, choose_image(image, policy, building, sources)
     chosen = [service for service, (_, choice) in choices.items() if choice.builds]
     if chosen:
         with problems.caught():
@@ -132,39 +158,29 @@ def warn_of_replaced_images(client: Client, project: Project, builds: Iterable[I
     for build in builds:
         if policies.get(build.service, BUILD) == BUILD:
             continue
-        sources = _sources(client, build.image, None, policy="")
+        sources = _sources(client, build.image, sources_of(client, [build.image])[build.image], runs_published=False)
         if warning := choose_image(build.image, "", Building.EVERYTHING, sources).warning:
             click.echo(f"warning: service {build.service}: {warning}", err=True)
 
 
-def _sources(client: Client, image: str, deployed: Json | None, policy: str) -> Sources:
-    """Ask where an image can be had. The registry is only asked if the decision turns out to need that."""
-
-    def ask(reference: str, *, asks_registry: bool = False) -> Json:
-        headers = read_logins().headers(image) if asks_registry else {}
-        return dict(client.get(f"/shoal/distribution/{reference}/sources", {"registry": asks_registry}, headers))
-
-    try:
-        found = ask(image)
-    except RemoteError as error:
-        if policy and error.http_status >= HTTPStatus.INTERNAL_SERVER_ERROR:
-            # the image may well be there, and must then neither be built nor pulled
-            raise
-        return Sources()
-    runs_published = False
-    if deployed is not None:
-        running = ask(deployed["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])
-        runs_published = not (running["Built"] or running["Loaded"]) and _has_run(client, deployed)
+def _sources(client: Client, image: str, found: ImageSources, *, runs_published: bool) -> Sources:
+    """The registry is only asked if the decision turns out to need that."""
     return Sources(
-        is_built=found["Built"],
-        is_loaded=found["Loaded"],
-        pulled_digest=found["PulledDigest"],
+        is_built=found.built,
+        is_loaded=found.loaded,
+        pulled_digest=found.pulled_digest,
         runs_published=runs_published,
-        registry_digest=lambda: str(ask(image, asks_registry=True)["RegistryDigest"]),
-        digest_at_build=found["DigestAtBuild"],
+        registry_digest=lambda: registry_digest_of(client, image),
+        digest_at_build=found.digest_at_build,
     )
 
 
-def _has_run(client: Client, service: Json) -> bool:
-    tasks = client.get("/tasks", {"filters": {"service": [service["ID"]]}})
-    return any(task["Status"].get("ContainerStatus", {}).get("ContainerID") for task in tasks)
+def _running_image(service: Json) -> str:
+    return str(service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])
+
+
+def _runs_published(current: CurrentStack, service: Json, found: Mapping[str, ImageSources]) -> bool:
+    running = found[_running_image(service)]
+    if running.built or running.loaded:
+        return False
+    return any(task["Status"].get("ContainerStatus", {}).get("ContainerID") for task in current.tasks_of(service))

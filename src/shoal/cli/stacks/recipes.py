@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from shoal.cli.stacks.image_sources import sources_of
 from shoal.cli.stacks.state import CurrentStack
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
@@ -40,9 +41,8 @@ def recipe_builds(client: Client, project: Project, *, renews: bool) -> Iterator
 
 
 def _is_in_swarm(client: Client, image: str) -> bool:
-    """Raises RemoteError: a manager that can't answer hasn't said that the image is missing."""
-    found = client.get(f"/shoal/distribution/{image}/sources")
-    return bool(found["Built"] or found["Loaded"] or found["PulledDigest"])
+    found = sources_of(client, [image])[image]
+    return found.built or found.loaded or bool(found.pulled_digest)
 
 
 def recipe_obstacles(project: Project, stack: Stack, current: CurrentStack) -> Iterator[Remark]:

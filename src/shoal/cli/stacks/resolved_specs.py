@@ -6,20 +6,16 @@ must be replaced although the spec is the same, as after a failed migration, `Fo
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Callable
-from functools import partial
+from collections.abc import Mapping
 
 import click
 
 from shoal.cli.services.progress import has_unfinished_run, is_job, may_stop_restarting
 from shoal.cli.services.sending import ResolvedImage, warn_of_missing_digest, with_platforms
 from shoal.cli.services.spec import familiar_image
-from shoal.cli.session import filter_query
+from shoal.cli.stacks.image_sources import sources_of
 from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
-from shoal.client.connection import RemoteError
-from shoal.client.parallel import in_parallel
 from shoal.compose.stack import Stack
 from shoal.language.image_reference import has_registry
 from shoal.language.stack_labels import IMAGE_LABEL
@@ -27,38 +23,49 @@ from shoal.lib.json_types import ReadOnlyJson
 
 
 def specs_to_send(
-    current: CurrentStack, stack: Stack, *, resolve: str, logins: SentLogins, quiet: bool = False
+    current: CurrentStack, stack: Stack, *, resolve: Mapping[str, str], logins: SentLogins, quiet: bool = False
 ) -> dict[str, ReadOnlyJson]:
     """Return the specs of a stack's services with their images resolved, so that plan and deployment use the same.
 
     Args:
         current: state of the stack in the swarm.
         stack: its desired state.
-        resolve: when to ask registries for digests: always, changed or never.
+        resolve: for each service, when to ask registries for digests: always, changed or never.
         logins: registry credentials.
         quiet: don't warn about registries that don't answer.
     """
-    images = {spec["TaskTemplate"]["ContainerSpec"]["Image"] for spec in stack.services.values()}
-    locks, found = {image: threading.Lock() for image in images}, dict[str, ResolvedImage]()
-
-    def look_up(image: str) -> ResolvedImage:
-        # once for each image, so that services which share a tag also share its digest
-        with locks[image]:
-            if image not in found:
-                found[image] = _resolved_or_live(current, image, logins, quiet=quiet)
-            return found[image]
-
-    calls = (partial(_spec_to_send, current, spec, resolve, look_up) for spec in stack.services.values())
-    return dict(zip(stack.services, in_parallel(*calls), strict=True))
+    # once for each image, so that services which share a tag also share its digest
+    users = [spec for name, spec in stack.services.items() if _is_looked_up(current, spec, resolve[name])]
+    answers = logins.look_up(current.client, dict.fromkeys(map(_image_of, users)))
+    images = {image: _resolved_or_live(current, image, found, quiet=quiet) for image, found in answers.items()}
+    found = {spec["Name"]: images[_image_of(spec)] for spec in users}
+    return {name: _spec_to_send(current, spec, found.get(name)) for name, spec in stack.services.items()}
 
 
-def _resolved_or_live(current: CurrentStack, image: str, logins: SentLogins, *, quiet: bool) -> ResolvedImage:
+def _image_of(spec: ReadOnlyJson) -> str:
+    return str(spec["TaskTemplate"]["ContainerSpec"]["Image"])
+
+
+def _requested_before(current: CurrentStack, name: str) -> str | None:
+    present = (current.by_kind["service"].get(name) or {}).get("Spec", {})
+    requested: str | None = present.get("Labels", {}).get(IMAGE_LABEL)
+    return requested
+
+
+def _is_looked_up(current: CurrentStack, desired: ReadOnlyJson, resolve: str) -> bool:
+    requested = _image_of(desired)
+    if requested in current.built:
+        # a registry in the name would be asked first, and may have an older image
+        return not has_registry(requested)
+    return resolve == "always" or (resolve == "changed" and _requested_before(current, desired["Name"]) != requested)
+
+
+def _resolved_or_live(current: CurrentStack, image: str, found: ResolvedImage, *, quiet: bool) -> ResolvedImage:
     """A failed lookup keeps the digest that the stack runs. Dropping it would restart tasks that can't pull again."""
     specs = (service["Spec"] for service in current.by_kind["service"].values())
     users = (spec for spec in specs if (spec.get("Labels") or {}).get(IMAGE_LABEL) == image)
     live = {spec["TaskTemplate"]["ContainerSpec"]["Image"] for spec in users}
     is_known = len(live) == 1 and "@" in min(live) and "@" not in image and image not in current.built
-    found = logins.look_up(current.client, image)
     if not found.error:
         return found
     if "@" not in image and image not in current.built and (is_known or _was_pulled(current, image)):
@@ -72,31 +79,20 @@ def _resolved_or_live(current: CurrentStack, image: str, logins: SentLogins, *, 
 
 def _was_pulled(current: CurrentStack, image: str) -> bool:
     """Nodes then start their earlier copy of a tag. One that they lack fails the deployment, which says so itself."""
-    try:
-        return bool(current.client.get(f"/shoal/distribution/{image}/sources")["PulledDigest"])
-    except RemoteError:
-        return False
+    return bool(sources_of(current.client, [image])[image].pulled_digest)
 
 
-def _spec_to_send(
-    current: CurrentStack, desired: ReadOnlyJson, resolve: str, look_up: Callable[[str], ResolvedImage]
-) -> ReadOnlyJson:
+def _spec_to_send(current: CurrentStack, desired: ReadOnlyJson, found: ResolvedImage | None) -> ReadOnlyJson:
     present = (current.by_kind["service"].get(desired["Name"]) or {}).get("Spec")
     template = dict(desired["TaskTemplate"])
     requested = template["ContainerSpec"]["Image"]
     # the form that Docker's command sends: another would replace the tasks
     image = familiar_image(requested)
-    was = (present or {}).get("Labels", {}).get(IMAGE_LABEL)
-    # a registry in the name would be asked first, and may have an older image
     is_only_here = requested in current.built and has_registry(requested)
-    if is_only_here:
-        resolve, was = "never", None
-    elif requested in current.built:
-        resolve = "always"
     platforms = None
-    if resolve == "always" or (resolve == "changed" and was != requested):
-        image, platforms, *_ = look_up(requested)
-    elif present is not None and was == requested:
+    if found is not None:
+        image, platforms = found.name, found.platforms
+    elif present is not None and not is_only_here and _requested_before(current, desired["Name"]) == requested:
         image = present["TaskTemplate"]["ContainerSpec"]["Image"]
     if present is not None and present["TaskTemplate"]["ContainerSpec"]["Image"] in (image, image.partition("@")[0]):
         had = (present["TaskTemplate"].get("Placement") or {}).get("Platforms")
@@ -120,4 +116,4 @@ def _needs_another_run(current: CurrentStack, name: str) -> bool:
     service = current.by_kind["service"][name]
     if is_job(service) or not may_stop_restarting(service):
         return False
-    return has_unfinished_run(service, current.client.get("/tasks", filter_query((f"service={service['ID']}",))))
+    return has_unfinished_run(service, current.tasks_of(service))

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from functools import partial
+from functools import cached_property, partial
 
 import click
+import msgspec
 
+from shoal.cli.session import filter_query
 from shoal.cli.stacks.objects import KINDS, found_by_stack, name_of
 from shoal.client.connection import Client
 from shoal.client.parallel import in_parallel
@@ -17,7 +19,7 @@ from shoal.core.validation.payload import template_driver_refusal
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.lib.safe_text import printable_line
-from shoal.model.deployments import Remark
+from shoal.model.deployments import LiveRelease, Remark
 
 
 class CurrentStack:
@@ -26,17 +28,17 @@ class CurrentStack:
     Args:
         client: of the daemon.
         stack: from the files.
-        built: names of images that are built for it.
 
     Attributes:
+        built: names of images that are built for it.
+        live: what its live release was made of.
         run_again: the completed migrations whose databases have other data now.
-        unchanged_at: the services that need no write, each with the manager's time of that finding.
         obstacles: external objects that don't exist, names of networks that are taken, and changed template drivers.
     """
 
-    def __init__(self, client: Client, stack: Stack, built: Collection[str] = frozenset()) -> None:
+    def __init__(self, client: Client, stack: Stack) -> None:
         self.client = client
-        self.built = built
+        self.built: Collection[str] = frozenset()
         self._name = stack.name
         self._about_files: Json | None = None
         self._silent_nodes: set[str] = set()
@@ -44,19 +46,23 @@ class CurrentStack:
         self.unchecked_images: set[str] = set()
         self.run_again: Collection[str] = ()
         self.obstacles: list[Remark] = []
-        self.unchanged_at: dict[str, str] = {}
         kinds = [kind for kind in KINDS if kind != "network"]
-        reads = (partial(found_by_stack, client, kind, stack.name) for kind in kinds)
-        networks, *found = in_parallel(partial(client.get, "/networks"), *reads)
+        networks, self.live, named_secrets, named_configs, *found = in_parallel(
+            partial(client.get, "/networks"),
+            partial(read_live_release, client, stack.name),
+            partial(_found_by_names, client, "secret", (*stack.secrets, *stack.external_secrets)),
+            partial(_found_by_names, client, "config", (*stack.configs, *stack.external_configs)),
+            *(partial(found_by_stack, client, kind, stack.name) for kind in kinds),
+        )
+        named = {"secret": named_secrets, "config": named_configs}
         self.by_kind: dict[str, Json] = dict(zip(kinds, found, strict=True))
         self.by_kind["network"] = {
             item["Name"]: item for item in networks if (item.get("Labels") or {}).get(NAMESPACE_LABEL) == stack.name
         }
         self.networks = {network_id: network.spec.name for network_id, network in PREDEFINED.items()}
         self.networks |= {str(item["Id"]): str(item["Name"]) for item in networks}
-        self._ids: dict[tuple[str, str], str] = {}
         for name in stack.external_networks:
-            self._require_network(name)
+            self._require_network(name, networks)
         for name in stack.networks:
             if name in self.networks.values() and name not in self.by_kind["network"]:
                 self._note_obstacle(
@@ -67,11 +73,12 @@ class CurrentStack:
                 )
         for kind, names in (("secret", stack.external_secrets), ("config", stack.external_configs)):
             for name in names:
-                if self.client.find(f"/{kind}s/{name}") is None:
+                if name not in named[kind]:
                     remedy = f"it is declared as external, so create it first: shoal {kind} create {name} FILE"
                     self._note_obstacle(kind, name, f"{kind} not found: {name}; {remedy}")
         for kind, desired in (("secret", stack.secrets), ("config", stack.configs)):
-            self._adopt(kind, desired)
+            # like Docker, a deployment also updates those that have such a name without the stack's label
+            self.by_kind[kind] |= {name: item for name, item in named[kind].items() if name in desired}
             self._check_template_drivers(kind, desired)
 
     def _check_template_drivers(self, kind: str, desired: ReadOnlyJson) -> None:
@@ -84,15 +91,8 @@ class CurrentStack:
     def _note_obstacle(self, kind: str, name: str, text: str) -> None:
         self.obstacles.append(Remark(kind=kind, name=name, text=text))
 
-    def _adopt(self, kind: str, desired: ReadOnlyJson) -> None:
-        """Include secrets and configs with a name of the stack but without its label; like Docker, update them."""
-        missing = set(desired) - set(self.by_kind[kind])
-        if missing:
-            items = {name_of(kind, item): item for item in self.client.get(f"/{kind}s")}
-            self.by_kind[kind] |= {name: items[name] for name in missing & set(items)}
-
-    def _require_network(self, name: str) -> None:
-        network = self.client.find(f"/networks/{name}")
+    def _require_network(self, name: str, networks: list[Json]) -> None:
+        network = next((each for each in networks if name in (each["Name"], each["Id"])), None)
         command = f"shoal network create --driver overlay --attachable {name}"
         if network is None:
             text = f"could not be found; create it first: {command}"
@@ -105,12 +105,20 @@ class CurrentStack:
     def bound_paths(self) -> set[str]:
         return {mount["Source"] for item in self.by_kind["service"].values() for mount in bind_mounts(item["Spec"])}
 
+    @cached_property
+    def _tasks(self) -> list[Json]:
+        return list(self.client.get("/tasks", filter_query((f"label={NAMESPACE_LABEL}={self._name}",))))
+
+    def tasks_of(self, service: ReadOnlyJson) -> list[Json]:
+        """One request serves all services of the stack."""
+        return [task for task in self._tasks if task["ServiceID"] == service["ID"]]
+
     def nodes_of(self, services: Collection[str]) -> set[str]:
         """Return the names of the nodes on which these services run, or last ran."""
         ids = [item["ID"] for name, item in self.by_kind["service"].items() if name in services]
         if not ids:
             return set()
-        tasks = self.client.get("/tasks", {"filters": {"service": ids}})
+        tasks = [task for task in self._tasks if task["ServiceID"] in ids]
         placed = sorted((task for task in tasks if task.get("NodeID")), key=lambda task: task["CreatedAt"])
         last = {(task["ServiceID"], task.get("Slot") or task["NodeID"]): task["NodeID"] for task in placed}
         if not last:
@@ -136,9 +144,11 @@ class CurrentStack:
             self.compare_mounts([])
         return list((self._about_files or {})["Images"])
 
-    def id_of_payload(self, kind: str, name: str) -> str:
-        """Return the id of a secret or config of the stack."""
-        key = (kind, name)
-        if key not in self._ids:
-            self._ids[key] = str((self.by_kind[kind].get(name) or self.client.get(f"/{kind}s/{name}"))["ID"])
-        return self._ids[key]
+
+def _found_by_names(client: Client, kind: str, names: Collection[str]) -> Json:
+    items = client.get(f"/{kind}s", {"filters": {"names": list(names)}}) if names else ()
+    return {name_of(kind, item): item for item in items}
+
+
+def read_live_release(client: Client, stack: str) -> LiveRelease:
+    return msgspec.convert(client.get(f"/shoal/stacks/{stack}/release"), LiveRelease)

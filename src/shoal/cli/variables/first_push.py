@@ -10,10 +10,10 @@ from contextlib import suppress
 
 from shoal.cli.session import connect
 from shoal.cli.stacks.files import read_project
-from shoal.cli.stacks.losses.comparison import read_live_release
 from shoal.cli.stacks.losses.git_history import sender_id
 from shoal.cli.stacks.losses.local_variables import variable_lines
 from shoal.cli.stacks.objects import found_by_stack
+from shoal.cli.stacks.state import read_live_release
 from shoal.compose.loading.env_files import parse_env_file
 from shoal.compose.loading.stored_variables import STORED, env_file_text
 from shoal.core.losses.loss import deployer_of

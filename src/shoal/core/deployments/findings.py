@@ -1,7 +1,7 @@
 """Reports a deployment that has left its stack half changed. A release that fails has a finding of its own.
 
-For example, the client of `stack deploy` is lost after two of five services. All tasks run, so nothing else would tell
-that the stack is a mix of two releases.
+For example, an undo can't give a service its port back. All tasks run, so nothing else would tell that the stack is a
+mix of two releases.
 """
 
 from __future__ import annotations

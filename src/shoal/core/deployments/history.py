@@ -1,7 +1,7 @@
 """Reads and writes the stored deployments of a stack.
 
-The third deployment of `shop` is the record `shop/3`. It is stored before the client writes any service, with the specs
-as they were. When the writes end, it gets the new specs too, and `is_finished`. Its verdict comes later.
+The third deployment of `shop` is the record `shop/3`. It is stored in the log entry that writes its services, with
+their specs before and after. Its verdict comes later.
 
 The specs are large, so most readers decode only the rest of the record, its *head*.
 """
@@ -20,10 +20,8 @@ from shoal.model.base import replace
 from shoal.model.deployments import (
     DEPLOYMENT_HEADS,
     DEPLOYMENTS,
-    ENDED_WRITES,
     DeploymentHead,
     DeploymentState,
-    EndedWrites,
     ServiceChange,
     StackDeployment,
 )
@@ -68,12 +66,6 @@ def heads_by_stack(view: SwarmView) -> dict[str, list[DeploymentHead]]:
 def last_deployment(view: SwarmView, stack: str) -> DeploymentHead | None:
     records = _records_of(view, stack)
     return DEPLOYMENT_HEADS.decode(records[-1]) if records else None
-
-
-def has_shown_effects(view: SwarmView, spec: ServiceSpec) -> bool:
-    """Whether the deployment that is writing a service has shown its effects beforehand."""
-    last = last_deployment(view, spec.labels.get(NAMESPACE_LABEL, ""))
-    return last is not None and last.has_shown_effects and not last.is_finished
 
 
 def last_deployments(view: SwarmView) -> list[DeploymentHead]:
@@ -137,9 +129,7 @@ def change_from(view: SwarmView, name: str, now_ns: int) -> ServiceChange:
 
 
 def with_actual_changes(view: SwarmView, deployment: StackDeployment) -> StackDeployment:
-    """Return the record with the services that have really changed."""
-    if deployment.is_finished:
-        return deployment
+    """Finish a new record: keep the services that are different in this view, with their new specs."""
     changes = {}
     for name, change in deployment.changes.items():
         after = current_spec(view, name)
@@ -151,31 +141,18 @@ def with_actual_changes(view: SwarmView, deployment: StackDeployment) -> StackDe
 def plan_storing(view: SwarmView, deployment: StackDeployment) -> list[Action]:
     """Store the newest record. Drop the oldest, and those of an earlier stack of the same name."""
     heads, number = heads_of(view, deployment.stack), deployment.number
-    if deployment.is_finished:
-        last_live = max((head.number for head in heads if head.state.was_live), default=number)
-        oldest_kept = number - KEPT_DEPLOYMENTS + 1
-        # A rollback needs the last live deployment, so keep it too, up to a limit.
-        oldest_kept = min(oldest_kept, last_live)
-        oldest_kept = max(oldest_kept, number - MAX_KEPT_DEPLOYMENTS + 1)
-        dropped = [head for head in heads if head.number < oldest_kept]
-    else:
-        dropped = [head for head in heads if head.number > number]
+    last_live = max((head.number for head in heads if head.state.was_live and head.number < number), default=number)
+    oldest_kept = number - KEPT_DEPLOYMENTS + 1
+    # A rollback needs the last live deployment, so keep it too, up to a limit.
+    oldest_kept = min(oldest_kept, last_live)
+    oldest_kept = max(oldest_kept, number - MAX_KEPT_DEPLOYMENTS + 1)
+    dropped = [head for head in heads if not oldest_kept <= head.number <= number]
     return [DEPLOYMENTS.put(view, deployment.key, deployment), *plan_forgetting(view, dropped)]
 
 
 def plan_state(view: SwarmView, deployment: StackDeployment, state: DeploymentState) -> list[Action]:
-    """Store a new state that the deployment's client hasn't asked for. From then on, that client may not write."""
-    actions = [DEPLOYMENTS.put(view, deployment.key, replace(with_actual_changes(view, deployment), state=state))]
-    if state.client_id and not deployment.is_finished:
-        actions.append(ENDED_WRITES.put(view, state.client_id, EndedWrites(deployment_key=deployment.key)))
-    return actions
+    return [DEPLOYMENTS.put(view, deployment.key, replace(deployment, state=state))]
 
 
 def plan_forgetting(view: SwarmView, deployments: Iterable[DeploymentHead]) -> list[Action]:
-    """Remove deployments, together with the records that keep their clients from writing."""
-    keys = [deployment.key for deployment in deployments]
-    actions = [DEPLOYMENTS.remove(view, key) for key in keys]
-    for client_id, ended in ENDED_WRITES.all(view).items():
-        if ended.deployment_key in keys:
-            actions.append(ENDED_WRITES.remove(view, client_id))
-    return actions
+    return [DEPLOYMENTS.remove(view, deployment.key) for deployment in deployments]

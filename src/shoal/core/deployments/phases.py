@@ -12,7 +12,6 @@ from shoal.model.deployments import DeploymentState
 class Event(StrEnum):
     """What moves a deployment on. The values appear in the manual."""
 
-    WRITTEN = "the client has written everything"
     SUCCEED = "all its services work"
     FAIL = "it fails, and isn't undone"
     UNDO = "it fails, and `shoal deploy` has made it"
@@ -24,7 +23,6 @@ _ENDS = {Event.FAIL: Phase.FAILED, Event.REPLACE: Phase.REPLACED, Event.ROLL_BAC
 
 # An event that a phase doesn't list changes nothing.
 TRANSITIONS: dict[Phase, dict[Event, Phase]] = {
-    Phase.WRITING: {Event.WRITTEN: Phase.WATCHING, Event.UNDO: Phase.UNDOING, **_ENDS},
     Phase.WATCHING: {Event.SUCCEED: Phase.LIVE, Event.UNDO: Phase.UNDOING, **_ENDS},
     Phase.UNDOING: {Event.SUCCEED: Phase.UNDONE, **_ENDS},
     Phase.LIVE: {Event.ROLL_BACK: Phase.UNDONE},
@@ -33,7 +31,7 @@ TRANSITIONS: dict[Phase, dict[Event, Phase]] = {
     Phase.REPLACED: {},
     Phase.UNDONE: {},
 }
-RUNNING = (Phase.WRITING, Phase.WATCHING, Phase.UNDOING)
+RUNNING = (Phase.WATCHING, Phase.UNDOING)
 
 
 def advance(state: DeploymentState, event: Event, now_ns: int) -> DeploymentState:

@@ -17,7 +17,6 @@ from shoal.core.deployments.history import (
     history_of,
     is_same,
     services_of,
-    with_actual_changes,
 )
 from shoal.core.deployments.manual_changes import failed_hotfixes, hotfixes
 from shoal.core.deployments.undoing import RUNS_ONCE_REASONS
@@ -64,9 +63,9 @@ def requested_target(view: SwarmView, stack: str, to: int | None) -> StackTarget
         raise InvalidArgument(f"--to {to}: choose an earlier deployment from `shoal stack history {stack}`")
     later = [deployment for deployment in history if deployment.number > number]
     if to is None:
-        changes = _combined(view, map(_without_kept, later))
+        changes = _combined(map(_without_kept, later))
     else:
-        changes = _combined(view, later)
+        changes = _combined(later)
     if _would_remove_everything(view, stack, changes):
         if to is None and len(history) > 1:
             raise InvalidArgument(
@@ -136,7 +135,7 @@ def _left_out(
     """Return the services that only `--to` would take back, each with the reason why an undo has kept it."""
     reasons = {name: reason for deployment in later for name, reason in deployment.state.kept.items()}
     left_out = {}
-    for name, complete in _combined(view, later).items():
+    for name, complete in _combined(later).items():
         planned = changes[name].before if name in changes else current_spec(view, name)
         is_reached = complete.before is None or (
             planned is not None and is_same_but_restarted(planned, complete.before)
@@ -196,7 +195,7 @@ def automatic_target(view: SwarmView, deployment: StackDeployment) -> StackTarge
         undone.insert(0, _without_kept(earlier.pop()))
     standing = [other for other in earlier if other.state.phase in (DeploymentPhase.LIVE, DeploymentPhase.FAILED)]
     number = max((other.number for other in standing or earlier[:1]), default=0)
-    return StackTarget(number=number, changes=_combined(view, undone), left_at_ns=undone[0].at_ns)
+    return StackTarget(number=number, changes=_combined(undone), left_at_ns=undone[0].at_ns)
 
 
 def returns_to_failure(view: SwarmView, deployment: DeploymentHead) -> bool:
@@ -206,14 +205,14 @@ def returns_to_failure(view: SwarmView, deployment: DeploymentHead) -> bool:
     return has_live_one and earlier[-1].state.phase == DeploymentPhase.FAILED
 
 
-def _combined(view: SwarmView, deployments: Iterable[StackDeployment]) -> dict[str, ServiceChange]:
+def _combined(deployments: Iterable[StackDeployment]) -> dict[str, ServiceChange]:
     """Merge successive changes, oldest first: A to B and B to C become A to C.
 
     If A was still on trial, the `stable` release before it takes its place.
     """
     changes: dict[str, ServiceChange] = {}
     for deployment in deployments:
-        for name, change in with_actual_changes(view, deployment).changes.items():
+        for name, change in deployment.changes.items():
             first = changes.get(name) or replace(change, before=change.stable or change.before, stable=None)
             changes[name] = replace(first, after=change.after)
     return changes

@@ -1,17 +1,17 @@
 """Decides when a deployment goes on to its next phase.
 
-`phases.py` has the table, and this module finds the event. For example, a deployment is watched once its client has
-written everything. If a service then fails, one of `shoal deploy` is undone. One of `stack deploy` has failed, but may
+`phases.py` has the table, and this module finds the event. For example, a deployment is watched once the leader has
+written it. If a service then fails, one of `shoal deploy` is undone. One of `stack deploy` has failed, but may
 still become live if that service recovers.
 """
 
 from __future__ import annotations
 
 from shoal.core.deployments import history
-from shoal.core.deployments.folder_versions import are_being_applied, files_of_members
+from shoal.core.deployments.folder_versions import are_being_applied
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.service_reports import Condition
-from shoal.core.deployments.site_checks import SiteVerdict, pages_of
+from shoal.core.deployments.site_checks import SiteVerdict
 from shoal.core.deployments.verdict import (
     crashed_unwritten_servers,
     excused_services,
@@ -23,7 +23,6 @@ from shoal.core.deployments.verdict import (
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.orchestrate.phase import stored_rollout
 from shoal.core.view import SwarmView
-from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.deployments import (
     DeploymentFailure,
@@ -36,28 +35,6 @@ from shoal.model.deployments import (
 MAX_TEXT_CHARACTERS = 200
 
 
-def plan_end_of_writes(
-    view: SwarmView, record: StackDeployment, error: str, awaits_verdict: bool, now_ns: int
-) -> list[Action]:
-    """Store what a client has changed. `error`: why it has stopped early."""
-    record = replace(history.with_actual_changes(view, record), folders=files_of_members(view, record.members))
-    if error:
-        state = state_after_interruption(record.state, error[:MAX_TEXT_CHARACTERS], now_ns)
-        is_news = state.undoes_failure
-    else:
-        # a release may have been rolled back already, and so is no change
-        written = advance(record.state, Event.WRITTEN, now_ns)
-        state = verdict_so_far(view, replace(record, state=written), now_ns)
-        if state.phase == DeploymentPhase.LIVE and pages_of(view, record.stack):
-            # only the leader's loop asks the routes
-            state = written
-        follows_doubt = state.follows_failure or bool(state.broken_sites)
-        is_news = awaits_verdict or follows_doubt or state.failure is not None
-    if record.changes or is_news:
-        return history.plan_storing(view, replace(record, state=state))
-    return history.plan_forgetting(view, [record])
-
-
 def verdict_so_far(view: SwarmView, deployment: DeploymentHead, now_ns: int) -> DeploymentState:
     """Only the leader's loop may call a deployment live that has something to prune, or a route that has failed."""
     state = state_with_verdict(view, deployment, now_ns)
@@ -66,16 +43,7 @@ def verdict_so_far(view: SwarmView, deployment: DeploymentHead, now_ns: int) -> 
     return state
 
 
-def state_after_interruption(state: DeploymentState, reason: str, now_ns: int) -> DeploymentState:
-    """Return the state of a deployment that wasn't written completely."""
-    state = _failed(state, DeploymentFailure(reason=reason), now_ns)
-    if state.phase == DeploymentPhase.FAILED:
-        # it is incomplete, so it must not become live however well its services work
-        return replace(state, obstacle=reason)
-    return state
-
-
-def _failed(state: DeploymentState, failure: DeploymentFailure, now_ns: int) -> DeploymentState:
+def state_after_failure(state: DeploymentState, failure: DeploymentFailure, now_ns: int) -> DeploymentState:
     failed = replace(state, failure=failure)
     if state.undoes_failure and is_reason_to_undo(failure, state):
         return advance(failed, Event.UNDO, now_ns)
@@ -98,7 +66,7 @@ def state_with_verdict(view: SwarmView, head: DeploymentHead, now_ns: int) -> De
     if state.phase == DeploymentPhase.WATCHING and not has_passed:
         failure = find_failure(view, head, reports, now_ns)
         if failure is not None:
-            return _failed(state, failure, now_ns)
+            return state_after_failure(state, failure, now_ns)
     return state
 
 
@@ -118,12 +86,12 @@ def state_with_sites(
     if state.phase == DeploymentPhase.FAILED:
         return noted
     reason = "; ".join(filter(None, (f"{sites.worse[0]} {sites.notes[sites.worse[0]]}", sites.advice)))
-    return _failed(noted, DeploymentFailure(reason=reason, is_of_earlier_release=not sites.is_news), now_ns)
+    return state_after_failure(noted, DeploymentFailure(reason=reason, is_of_earlier_release=not sites.is_news), now_ns)
 
 
 def state_after_request_to_undo(state: DeploymentState, author: str, now_ns: int) -> DeploymentState:
     failure = DeploymentFailure(reason=f"{author[:MAX_TEXT_CHARACTERS]} has ended it", is_requested=True)
-    return _failed(state, failure, now_ns)
+    return state_after_failure(state, failure, now_ns)
 
 
 def can_be_undone(state: DeploymentState) -> bool:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from shoal.core.migrations import bindings, missing_facts, saved_data, sentences, unsafe_defaults
+from shoal.core.migrations import bindings, half_written, missing_facts, saved_data, sentences, unsafe_defaults
 from shoal.core.versions import is_upgraded
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
@@ -50,6 +50,7 @@ MIGRATIONS = (
     Migration(bindings.from_tasks),
     Migration(unsafe_defaults.leases_on_file_servers, awaits_upgrade=True),
     Migration(saved_data.from_slots, is_repeated=True),
+    Migration(half_written.deployments, is_repeated=True),
 )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import unicodedata
 from collections.abc import Collection
 
-from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
+from shoal.model.containers.release_sources import SourceFiles
 from shoal.model.deployments import LiveRelease
 
 _TEMPLATE_WORDS = frozenset({"example", "sample", "template", "dist"})
@@ -25,14 +25,6 @@ def may_have_file(live: LiveRelease, mount: str, path: str, deployed_mounts: Col
     # no files were recorded
     is_unrecorded = mount in deployed_mounts and all(name != mount for name, _ in lists)
     return is_unrecorded or any(name != path and _may_list(files, path) for name, files in lists)
-
-
-def returning_files(live: LiveRelease, sources: ReleaseSources | None) -> list[str]:
-    """Return the files that the live release has kept out of its folders, and that a new release would have there."""
-    if live.sources is None or sources is None:
-        return []
-    pairs = ((files, sources.mounts[name]) for name, files in live.sources.mounts.items() if name in sources.mounts)
-    return sorted({path for before, after in pairs for path in before.withheld if _may_list(after, path)})
 
 
 def _may_list(files: SourceFiles, path: str) -> bool:

@@ -24,7 +24,7 @@ def declaration_of(view: SwarmView, service: Service) -> Declaration:
 
 
 def new_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration | None:
-    """Return what the deployment that is being written declares; None if there is none, as in a plan."""
+    """Return what the release that the leader is planning declares; None if there is none."""
     deployment = deployment_being_written(view, spec)
     return None if deployment is None else _declared_by(view, deployment, spec.name)
 

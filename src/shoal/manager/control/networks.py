@@ -55,7 +55,7 @@ class NetworkControl:
         self._store = store
         self._ids = ids
         # held from the choice of a subnet until the store has it
-        self._choosing = asyncio.Lock()
+        self.choosing = asyncio.Lock()
 
     async def create(self, spec: NetworkSpec, actor: str = "") -> str:
         """Create a network and return its id.
@@ -76,7 +76,7 @@ class NetworkControl:
 
         for attempt in range(MAX_ATTEMPTS):
             try:
-                async with self._choosing:
+                async with self.choosing:
                     await self._store.update(plan, actor)
                 break
             except StalePlan:
@@ -98,7 +98,7 @@ class NetworkControl:
                     await follower.wait()
         except TimeoutError:
             raise Unavailable(f"node {node_id} has not reported {', '.join(claim.subnets)}") from None
-        async with self._choosing:
+        async with self.choosing:
             return Subnets(
                 subnets=tuple(each for network in self._store.view.find(Network) for each in network.subnets)
             )

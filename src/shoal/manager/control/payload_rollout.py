@@ -24,7 +24,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.rollback_target import specs_of_unfinished_update
 from shoal.manager.control.service_payloads import current_versions, versions_of, with_versions
-from shoal.manager.control.service_plans import previous_spec, with_new_versions, with_spec
+from shoal.manager.control.service_plans import previous_spec, with_new_versions
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.actions import Action, Replace
 from shoal.model.base import replace
@@ -126,18 +126,6 @@ def roll_out(
 def _runs_only_when_deployed(service: Service) -> bool:
     """A withdrawn migration keeps its spec, and would change the database for code that no longer runs."""
     return STEP_LABEL in service.spec.labels or service.is_withdrawn
-
-
-def undo_rollout(view: View, restored: Secret | Config, undone_version: int | None, now_ns: int) -> Iterator[Action]:
-    """Yield the actions that withdraw a version of data from the services that got it or wait for it."""
-    for service, version in users_of(view, restored):
-        changed = replace(service, payloads_due_ns=0)
-        if version == undone_version:
-            # under the number that its old tasks have, so that they needn't be replaced
-            earlier = version_to_use(restored, versions_of(view, previous_spec(view, service)).get(restored.id))
-            changed = with_spec(view, changed, with_versions(service.spec, {restored.id: earlier}), now_ns)
-        if changed != service:
-            yield _write(changed)
 
 
 def _write(service: Service) -> Action:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Literal
 
 from shoal.core.data.backups.checks import check_repository_secret
@@ -13,7 +13,7 @@ from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.control.notify_checks import check_notify_secret
-from shoal.manager.control.payload_rollout import has_outdated_users, roll_out, undo_rollout, with_data
+from shoal.manager.control.payload_rollout import has_outdated_users, roll_out, with_data
 from shoal.manager.control.rollback_target import check_no_update_needs
 from shoal.manager.control.service_payloads import versions_of
 from shoal.manager.lookup import find_object
@@ -34,7 +34,7 @@ MAX_ATTEMPTS = 20
 
 
 class Deployment(Struct):
-    """The services that a client is about to update: those named, and with `is_of_stack` the payload's stack."""
+    """The services that are about to be updated: those named, and with `is_of_stack` the payload's stack."""
 
     service_names: Collection[str] = ()
     is_of_stack: bool = False
@@ -116,29 +116,6 @@ class PayloadControl:
             if spec.name != payload.spec.name:
                 raise InvalidArgument(ONLY_LABELS_AND_DATA)
             return plan_payload_update(view, payload, spec, deployment, self._clock.now_ns())
-
-        await self._write(type_, reference, version, change, actor)
-
-    async def restore(
-        self, type_: type[Payload], reference: str, version: int, actor: str = "", *, keeps_data: bool = False
-    ) -> None:
-        """Undo the last change of the data, also in the services that got it or wait for it.
-
-        `keeps_data`: the deployment to be undone has sent the data that was there; only stop services waiting for it.
-
-        Raises NotFound, InvalidArgument (the data was never changed), OutOfSequence.
-        """
-
-        def change(view: View, payload: Payload) -> Sequence[Action]:
-            if keeps_data:
-                return list(undo_rollout(view, payload, None, self._clock.now_ns()))
-            if not payload.earlier:
-                raise InvalidArgument(f"{kind_of(type_)} {payload.spec.name} has no earlier data")
-            check_notify_secret(view, payload, payload.earlier[-1].data)
-            check_route_secret(view, payload, payload.earlier[-1].data)
-            restored = with_data(view, payload, payload.earlier[-1].data)
-            services: Iterator[Action] = undo_rollout(view, restored, payload.data_version, self._clock.now_ns())
-            return [Replace(object=restored, expected_version=version), *services]
 
         await self._write(type_, reference, version, change, actor)
 

@@ -20,10 +20,8 @@ from shoal.core.data.volumes.shared.lost_writers import obstacle_to_removal
 from shoal.core.data.volumes.unreported_storage import plan_volumes_of_removed_node
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments.folder_versions import shared_folder_warnings
-from shoal.core.deployments.history import has_shown_effects
 from shoal.core.deployments.manual_changes import as_changed_by_hand
 from shoal.core.deployments.rollback_reach import further_rollback_warnings
-from shoal.core.deployments.safe_updates import with_outage_notice
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.networks.encryption import check_setting
@@ -36,7 +34,6 @@ from shoal.core.validation.node import prepare_node
 from shoal.core.validation.service import prepare_service
 from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument, OutOfSequence
-from shoal.language.stack_labels import CHECKED_DEPLOYMENT
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.manager.control.networks import NetworkControl
@@ -44,6 +41,7 @@ from shoal.manager.control.notify_checks import check_notify_labels
 from shoal.manager.control.payloads import PayloadControl
 from shoal.manager.control.renewals import is_deployment, kept_image_warnings
 from shoal.manager.control.service_images import auth_to_keep, check_has_image, has_same_image
+from shoal.manager.control.service_payloads import with_payload_ids
 from shoal.manager.control.service_plans import (
     ROLLBACK_PREVIOUS,
     ServiceUpdate,
@@ -144,9 +142,7 @@ class Control:
 
         def plan(view: View) -> Planned[str]:
             named = spec if spec.name else replace(spec, name=self._free_name(view))
-            if not deployment_id.startswith(CHECKED_DEPLOYMENT):
-                # a deployment has asked for the protections of its whole stack
-                named = with_default_protection(view, named)
+            named = with_default_protection(view, named)
             service = new_service(view, service_id, named, registry_auth, self._clock.now_ns(), deployment_id)
             check_has_image(view, service.spec)
             return Planned([Create(object=as_deployed(view, service, deployment_id))], service.spec.name)
@@ -175,7 +171,7 @@ class Control:
     ) -> tuple[Service, list[str]]:
         """Like `run_one_off`, from a spec that is not deployed yet."""
         service_id = self._ids.new()
-        prepared = prepare_service(request.spec)
+        prepared = prepare_service(with_payload_ids(self._store.view, request.spec))
 
         def plan(view: View) -> Planned[tuple[Service, list[str]]]:
             origin = origin_in_stack(view, stack, prepared, service_id)
@@ -233,8 +229,7 @@ class Control:
         def change(view: View, service: Service) -> tuple[Service, list[str]]:
             changed = updated_service(view, service, update, self._clock.now_ns())
             changed = as_deployed(view, changed, update.deployment_id)
-            is_deployed = update.deployment_id.startswith(CHECKED_DEPLOYMENT)
-            if not is_deployed and not update.is_run:
+            if not update.is_run:
                 changed = as_changed_by_hand(view, service, changed, self._clock.now_ns())
             if update.rollback == ROLLBACK_PREVIOUS:
                 warnings = warnings_of_rollback(service, changed) + warnings_of_harm(
@@ -244,15 +239,12 @@ class Control:
                 return changed, warnings + shared_folder_warnings(view, service.spec, changed.spec)
             if not has_same_image(service.spec, changed.spec):
                 check_has_image(view, changed.spec)
-            warnings = warnings_of_update(view, service, changed, is_deployed=is_deployed)
-            if is_deployed:
-                changed, notices = with_outage_notice(view, service, changed)
-                warnings += notices
+            warnings = warnings_of_update(view, service, changed)
             is_from_file = is_deployment(update.spec, update.is_run)
-            if is_from_file and not is_deployed:
+            if is_from_file:
                 check_keeps_guards(service.spec, changed.spec)
             warnings += kept_image_warnings(view, service, changed, is_from_file=is_from_file)
-            if not update.is_run and not (is_deployed and has_shown_effects(view, service.spec)):
+            if not update.is_run:
                 warnings += warnings_of_harm(view, service, changed, *evidence_about(update.spec))
             return changed, warnings + scaling_warnings(update.spec, service, changed)
 

@@ -79,3 +79,21 @@ def outdated_uses(view: View, spec: ServiceSpec) -> list[PayloadUse]:
     """Return the references of a spec to data that has been replaced since."""
     current = current_versions(view, spec, spec)
     return [use for use in uses_of(view, spec) if current.get(use.id, use.version) != use.version]
+
+
+def with_payload_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
+    """Fill in the ids of secrets and configs by their names. A client can't know them before these exist."""
+    container = spec.task_template.container_spec
+    if container is None:
+        return spec
+
+    def id_of(kind: type[Secret | Config], name: str) -> str:
+        found = view.by_name(kind, name)
+        return found.id if found is not None else ""
+
+    container = replace(
+        container,
+        secrets=tuple(replace(each, secret_id=id_of(Secret, each.secret_name)) for each in container.secrets),
+        configs=tuple(replace(each, config_id=id_of(Config, each.config_name)) for each in container.configs),
+    )
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))

@@ -14,6 +14,7 @@ from shoal.core.data.volumes.returning_home import with_present_home
 from shoal.core.data.volumes.shared.default_protection import with_kept_protection, with_present_wait
 from shoal.core.data.volumes.shared.second_writer_risk import ended_lease, further_writers
 from shoal.core.deployments.deployed_services import after_deployment, after_other_change, of_new_service
+from shoal.core.deployments.early_removals import published_ports
 from shoal.core.deployments.rollback_reach import next_passed_over_version
 from shoal.core.deployments.safe_updates import is_always_guarded, safe_defaults, with_open_keys
 from shoal.core.effects.wording import warning_text
@@ -82,7 +83,7 @@ from shoal.manager.lookup import find_network
 from shoal.manager.routes.checks import check_routes
 from shoal.model.actions import PatchService
 from shoal.model.base import Struct, replace
-from shoal.model.objects import JobStatus, Network, Node, Revision, Service
+from shoal.model.objects import Endpoint, JobStatus, Network, Node, Revision, Service
 from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import NetworkAttachmentConfig, ServiceMode, ServiceSpec
 from shoal.model.stacks.effects import Effect, Evidence, Kind
@@ -471,6 +472,13 @@ def check_restorable(view: View, service: Service, spec: ServiceSpec) -> None:
         is_shared = port.publish_mode == "host" and view.port_user(port.protocol, port.published_port) is None
         if port.published_port and not is_shared and claims.port_used(service, port.protocol, port.published_port):
             raise InvalidArgument(f"port '{port.published_port}' is already in use by another service")
+
+
+def without_released_ports(service: Service, spec: ServiceSpec) -> Endpoint:
+    """The allocator would release them a moment later, but another service may take them in the same entry."""
+    released = published_ports(service.spec) - published_ports(spec)
+    kept = (port for port in service.endpoint.ports if (port.protocol, port.published_port) not in released)
+    return replace(service.endpoint, ports=tuple(kept))
 
 
 def promotion_of(service: Service, now_ns: int) -> PatchService:

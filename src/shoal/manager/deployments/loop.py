@@ -10,7 +10,6 @@ from shoal.core.deployments.phases import RUNNING
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork
 from shoal.manager.deployments.site_requests import SiteRequests
-from shoal.manager.deployments.turns import Turns
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.deployments import DEPLOYMENTS, DeploymentHead, DeploymentPhase
 from shoal.model.objects import Record, Service
@@ -23,7 +22,7 @@ MIN_POLL_NS, MAX_POLL_NS = SECOND_NS // 10, 30 * SECOND_NS
 _OPEN = (*RUNNING, DeploymentPhase.FAILED)
 
 
-def deployments(store: Store, turns: Turns, sites: SiteRequests, new_id: Callable[[], str]) -> Reconciler:
+def deployments(store: Store, sites: SiteRequests, new_id: Callable[[], str]) -> Reconciler:
     def plan(view: View, stack: str, now_ns: int) -> ReconcileResult:
         # a swarm without stacks never needs this code
         from shoal.manager.deployments.steps import next_step
@@ -36,9 +35,7 @@ def deployments(store: Store, turns: Turns, sites: SiteRequests, new_id: Callabl
             return ReconcileResult(actions=plan_forgetting(view, heads_of(view, stack)), why=[f"{stack} was removed"])
         if last is None or last.state.phase not in _OPEN:
             return ReconcileResult()
-        turn = turns.attending(view, stack)
-        has_client = not last.state.client_id or (turn is not None and turn.client_id == last.state.client_id)
-        actions = next_step(view, last, sites, new_id, now_ns, has_client=has_client)
+        actions = next_step(view, last, sites, new_id, now_ns)
         least_ns = MIN_POLL_NS if last.state.phase in RUNNING else SECOND_NS
         pause_ns = min(max((now_ns - last.state.phase_since_ns) // 100, least_ns), MAX_POLL_NS)
         why = [f"deployment {last.key} goes on from the phase {last.state.phase}"] if actions else []

@@ -33,13 +33,13 @@ from shoal.manager.control.service_plans import (
     mode_word,
     start_rollback,
     with_spec,
+    without_released_ports,
 )
 from shoal.manager.deployments.rotated_secrets import with_rotated_secrets
 from shoal.model.actions import Action, Create, PatchTask, Remove, Replace
 from shoal.model.base import Spec, replace
 from shoal.model.deployments import DeploymentFailure, ServiceChange
-from shoal.model.objects import Endpoint, JobStatus, Revision, Secret, Service
-from shoal.model.specs import ServiceSpec
+from shoal.model.objects import JobStatus, Revision, Secret, Service
 from shoal.model.stacks.deployed_services import Withdrawn
 from shoal.model.states import TaskState
 from shoal.model.tokens import token_name_of
@@ -148,12 +148,6 @@ class Restoring:
             else:
                 self._write(with_spec(self.view, service, without_run(service).spec, self._now_ns))
 
-    def withdraw_payloads(self, names: Iterable[str]) -> None:
-        """Keep new secrets and configs from the services that a deployment has never got to write."""
-        for service in filter(None, map(self.view.service_named, names)):
-            if service.payloads_due_ns:
-                self._write(replace(service, payloads_due_ns=0))
-
     def withdraw(self, stack: str, unreturned: Collection[str], single_runs: Collection[str]) -> None:
         """Store what a stack's services must not take up again by a restart or a run.
 
@@ -252,24 +246,11 @@ def _undo(
     spec = with_present_maintenance(service.spec, spec)
     changed = replace(
         start_rollback(view, declared_as_before, spec, "rollback of its stack", now_ns),
-        endpoint=_without_released_ports(service, spec),
+        endpoint=without_released_ports(service, spec),
         payloads_due_ns=0,
         manual_change=None,
     )
     return RollbackStep(name=name, outcome="restored", id=service.id), changed
-
-
-def _without_released_ports(service: Service, spec: ServiceSpec) -> Endpoint:
-    """The allocator would release them a moment later, but another service may take them in the same entry."""
-    released = _published_ports(service.spec) - _published_ports(spec)
-    kept = tuple(port for port in service.endpoint.ports if port.published_port not in released)
-    return replace(service.endpoint, ports=kept)
-
-
-def _published_ports(spec: ServiceSpec) -> set[int]:
-    if spec.endpoint_spec is None:
-        return set()
-    return {port.published_port for port in spec.endpoint_spec.ports}
 
 
 def unused_project_files(view: View, stack: str) -> list[Action]:

@@ -22,7 +22,7 @@ from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.effects import effects_of_way_back
 from shoal.manager.control.service_plans import ended_protections
-from shoal.manager.deployments.requests import new_record
+from shoal.manager.deployments.recording import new_record
 from shoal.manager.deployments.restoring import Restoring, RollbackStep
 from shoal.model.base import Spec, replace
 from shoal.model.deployments import DeploymentPhase, DeploymentState, StackDeployment
@@ -163,7 +163,6 @@ def _withdraw_later_releases(
     left_out: Collection[str],
 ) -> None:
     *earlier, last = stored
-    restoring.withdraw_payloads(last.state.watched)
     # a migration of an undone deployment isn't among the changes, and stays withdrawn
     passed = [deployment for deployment in earlier if deployment.number <= target.number and deployment.state.was_live]
     withdrawn = [

@@ -42,7 +42,7 @@ def _was_deployed(view: View, stack: str, use: PayloadUse, version: int) -> bool
     if use.payload is None or use.payload.spec.labels.get(NAMESPACE_LABEL) != stack:
         return False
     for deployment in history.history_of(view, stack):
-        for change in history.with_actual_changes(view, deployment).changes.values():
+        for change in deployment.changes.values():
             before, after = (versions_of(view, spec).get(use.id) for spec in (change.before, change.after))
             if after == version and before not in (None, version):
                 return True

@@ -60,7 +60,7 @@ class SiteRequests:
             self._before.pop(stack, None)
             return {}
         number = last.number + 1 if last is not None else 1
-        asked = self._before[stack] = _Round(number, DeploymentPhase.WRITING, self._clock.now_ns(), pages)
+        asked = self._before[stack] = _Round(number, DeploymentPhase.WATCHING, self._clock.now_ns(), pages)
         requests = [asyncio.create_task(self._ask(stack, asked, page), name="site check") for page in pages]
         for request in requests:
             self._early_requests.add(request)

@@ -1,4 +1,4 @@
-"""Plans the next step of a deployment that its client has written, or has left."""
+"""Plans the next step of a deployment that the leader has written."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ from shoal.core.deployments.rollback_target import automatic_target
 from shoal.core.deployments.site_checks import judge_sites, pages_of, with_statuses_before
 from shoal.core.deployments.transitions import (
     MAX_TEXT_CHARACTERS,
-    state_after_interruption,
     state_after_undoing,
     state_with_sites,
     state_with_verdict,
@@ -34,7 +33,6 @@ from shoal.model.base import replace
 from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentPhase, DeploymentState, StackDeployment
 from shoal.store.view import View
 
-LOST_CLIENT = "its client was lost before it had written everything"
 # the removal of a new service takes its logs along, so the client gets this time to read them
 EVIDENCE_NS = 2 * SECOND_NS
 # for one log entry, whose plan holds up the event loop
@@ -42,18 +40,15 @@ MAX_RESTORED = 25
 
 
 def next_step(
-    view: View, head: DeploymentHead, sites: SiteRequests, new_id: Callable[[], str], now_ns: int, *, has_client: bool
+    view: View, head: DeploymentHead, sites: SiteRequests, new_id: Callable[[], str], now_ns: int
 ) -> list[Action]:
     # the answers before a rollback, and those of slow pages
     state = with_statuses_before(head.state, sites.answers_before(head))
-    if state != head.state and state.phase != DeploymentPhase.WRITING:
+    if state != head.state:
         return history.plan_state(view, history.with_specs(view, head), state)
     if head.state.phase == DeploymentPhase.UNDOING:
         return _undo(view, history.with_specs(view, head), sites, new_id, now_ns)
-    if head.state.phase == DeploymentPhase.WRITING and not has_client:
-        state = state_after_interruption(head.state, LOST_CLIENT, now_ns)
-    else:
-        state = _confirmed(view, head, state_with_verdict(view, head, now_ns), sites, now_ns)
+    state = _confirmed(view, head, state_with_verdict(view, head, now_ns), sites, now_ns)
     may_prune = state.phase == DeploymentPhase.LIVE or (
         state.phase == DeploymentPhase.FAILED and may_prune_despite_failure(view, replace(head, state=state), now_ns)
     )
@@ -101,7 +96,6 @@ def _undo(
     # removals first, since they free ports and routes
     ordered = sorted(undoing.returning.items(), key=lambda item: item[1].before is not None)
     restoring.restore(dict(islice(ordered, MAX_RESTORED)), target.left_at_ns)
-    restoring.withdraw_payloads(state.watched)
     refused = {step.name: f"isn't undone: {step.warnings[0]}" for step in restoring.steps if step.is_refused}
     returned = [step.name for step in restoring.steps if not step.is_refused]
     state = replace(

@@ -1,7 +1,7 @@
 """Lets one client at a time build and deploy a stack.
 
 A turn is a lease in the leader's memory, so a deployment that changes nothing writes nothing. A new leader gives the
-client of a running deployment one lease's time to come back. The store refuses the writes of one that came too late.
+client of a running deployment one lease's time to come back. The release of one that came too late is refused.
 """
 
 from __future__ import annotations

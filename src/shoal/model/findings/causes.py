@@ -279,7 +279,7 @@ UNDONE_RELEASE = Cause("undone-release", kinds.RELEASE, "a release of service {n
     steps=(RemedyStep("deploy a fix, or accept the earlier release with", "shoal service update {name}"),),
     over=PAUSED_RELEASE.over)
 HALF_DEPLOYED = Cause("half-deployed", kinds.RELEASE, "deployment {number} has left stack {name} half changed: {why}",
-    meaning="A deployment has failed or lost its client, and wasn't undone.",
+    meaning="A deployment has failed, and couldn't be undone completely.",
     steps=(RemedyStep("deploy again, or", "shoal stack rollback {name}"),),
     explained_by=(PAUSED_RELEASE,), effect="deployment {number} has left stack {name} half changed",
     over="stack {name} is no longer half changed", key="stack/{name}")

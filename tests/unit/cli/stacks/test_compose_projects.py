@@ -184,14 +184,13 @@ def test_a_file_that_a_node_has_stays_writable_whoever_deploys(swarm, disks, wri
         assert [each.source for each in container(swarm).mounts] == [f"{tmp_path}/ann/app.ini"]
 
 
-def test_a_proxy_is_written_before_its_sites_which_share_one_warning(swarm, disks, write):
+def test_sites_join_their_new_proxy_and_share_one_warning(swarm, disks, write):
     for paths in disks.paths.values():
         paths.add("/run/docker.sock")
     site = {"image": "good", "labels": ["traefik.enable=true"]}
     proxy = {"image": "good", "volumes": ["/run/docker.sock:/run/docker.sock"], "depends_on": ["a", "b"]}
     write({"compose.yaml": json.dumps({"services": {"a": site, "b": site, "traefik": proxy}})})
     done = deploy(swarm)
-    assert done.out.index("shop_traefik") < done.out.index("shop_a")
     assert (done.err.count("\n"), "(also shop_b)" in done.err) == (1, True), done.err
     assert len({swarm.running(each.id)[0].node_id for each in swarm.view.services()}) == 1
 

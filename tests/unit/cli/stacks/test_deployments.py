@@ -2,7 +2,6 @@
 
 import pytest
 
-from shoal.cli.deployments.writing import apply_changes
 from shoal.model.actions import PatchTask
 from shoal.model.base import replace
 from shoal.model.objects import Config, Secret
@@ -84,17 +83,6 @@ def test_a_wait_says_that_it_has_followed_another_release(swarm, is_stack, chang
     assert (done.code, "was changed again" in done.err) == (0, warns)
 
 
-def test_a_deployment_says_that_it_overwrites_a_simultaneous_one(swarm, monkeypatch):
-    def after_a_colleague(*arguments):
-        swarm.send(swarm.id_of("shop_web"), container(image="theirs"))
-        return apply_changes(*arguments)
-
-    deploy(swarm, file(), "--wait")
-    assert "service history" not in deploy(swarm, file("next", "2"), "--wait").err
-    monkeypatch.setattr("shoal.cli.deployments.preparation.apply_changes", after_a_colleague)
-    assert "overwrites a change to shop_web" in deploy(swarm, file("ours", "2")).err
-
-
 def test_a_stack_reports_a_rollback_that_was_over_before_it_looked(swarm):
     assert deploy(swarm, file(more="later: {image: good}"), "--wait").code == 0
     swarm.bad_images.add("missing:latest")
@@ -123,7 +111,7 @@ def test_a_deployment_that_fails_leaves_data_and_tasks_as_they_were(swarm, monke
     # a refusal that comes too late for the check before the deployment
     monkeypatch.setattr("shoal.manager.control.dry_run.obstacles.missing_permissions", lambda _view, _specs: [])
     failed = deploy(swarm, file("next", "2", "refused: {image: good, privileged: true}"))
-    assert (failed.code, failed.err.splitlines()[-1]) == (1, "the stack is as it was before")
+    assert (failed.code, "nothing was deployed" in failed.err) == (1, True)
     swarm.settle()
     assert [(swarm.service(id_).spec, [task.id for task in swarm.running(id_)]) for id_ in ids] == before
     assert [each.spec.data for kind in (Secret, Config) for each in swarm.view.find(kind)] == [b"1", b"1"]
@@ -222,12 +210,6 @@ def test_a_migration_runs_once_for_each_release_and_again_after_a_failure(swarm,
     end_migrations(swarm, 0)
     assert deploy(swarm, migrating("next", 81, restart), "--wait").code == 0
     assert swarm.images(swarm.id_of("shop_app")) == ["next:latest"]
-
-
-def test_a_migration_is_written_before_a_dependent_that_gives_up_a_port(swarm):
-    deploy(swarm, migrating("good"))
-    written = deploy(swarm, migrating("next", 81)).out
-    assert written.index("shop_migrate") < written.index("shop_app")
 
 
 def test_the_list_of_services_shows_the_addresses_of_ports(swarm):

@@ -13,10 +13,12 @@ from shoal.core.placement.nodes import survey
 from shoal.core.schedule.data_placement import DataPlacement
 from shoal.core.settings.setting import Setting
 from shoal.core.status.survey import survey as survey_findings
-from shoal.manager.control.dry_run import forecast, obstacles
+from shoal.manager.control.dry_run import obstacles
+from shoal.manager.deployments.release import Sending, plan_dry_run
 from shoal.model.objects import Task
 from shoal.model.records import RecordKind
-from shoal.model.requests import DeploymentRequest, StackCheckRequest
+from shoal.model.releases import ReleaseRequest
+from shoal.model.requests import StackCheckRequest
 from shoal.store import view as views
 
 
@@ -53,7 +55,7 @@ def test_ten_times_the_services_take_ten_times_the_calls(swarm):
         return [
             calls_of(obstacles._judge, view, StackCheckRequest(services=specs), {}, "", now_ns),
             calls_of(obstacles._judge_changes, view, StackCheckRequest(services=specs), {}),
-            calls_of(forecast.forecast_deployment, view, DeploymentRequest(services=specs), now_ns),
+            calls_of(plan_dry_run, view, Sending("shop", ReleaseRequest(services=specs), ""), swarm.daemon.ids, now_ns),
             calls_of(DataPlacement(view, survey(view.nodes(), view, now_ns), now_ns).decide, view.all(Task)),
         ]
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from shoal.cli.deployments import preparation
+from shoal.cli.deployments import uploading
 from shoal.cli.stacks import recipes
 from shoal.model.states import NodeState
 from tests.unit.compose.test_recipes import DATA, recipe_file
@@ -15,7 +15,7 @@ PLAIN = f"services: {{db: {{image: good, volumes: ['data:{DATA}']}}}}\nvolumes: 
 @pytest.fixture
 def built(monkeypatch):
     builds = []
-    monkeypatch.setattr(preparation, "build_images", lambda _, wanted: builds.extend(wanted) or frozenset())
+    monkeypatch.setattr(uploading, "build_images", lambda _, wanted: builds.extend(wanted) or frozenset())
     monkeypatch.setattr(recipes, "_is_in_swarm", lambda _, image: any(each.image == image for each in builds))
     return builds
 

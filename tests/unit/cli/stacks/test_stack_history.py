@@ -115,16 +115,6 @@ def test_a_rollback_runs_no_job_again(swarm, once, release):
     assert {task.id for task in swarm.tasks(job)} <= before
 
 
-def test_an_interrupted_deployment_can_be_undone_and_an_empty_one_is_not_listed(swarm):
-    deploy(swarm, a=1, b=1)
-    client, path = Client(f"unix://{swarm.socket}"), "/shoal/stacks/shop/deployments"
-    client.post(f"{path}/{client.post(path, {'Services': ['shop_a']})['Number']}/finish")
-    assert client.post(path, {"Services": ["shop_a", "shop_b"]}) == {"Number": 2}
-    swarm.shoal("service", "update", "--args", "2", "shop_a")
-    assert roll_back(swarm).code == 0
-    assert releases(swarm) == {"a": 1, "b": 1}
-
-
 def test_the_history_ends_with_its_stack(swarm):
     assert "has no history" in roll_back(swarm).err
     deploy(swarm, a=1)

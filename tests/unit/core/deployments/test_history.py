@@ -12,10 +12,8 @@ from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace
 from shoal.model.deployments import (
     DEPLOYMENTS,
-    ENDED_WRITES,
     DeploymentPhase,
     DeploymentState,
-    EndedWrites,
     StackDeployment,
 )
 from shoal.model.status.finding import FAILURE, RISK, Finding
@@ -38,15 +36,6 @@ def test_the_histories_of_all_stacks_are_in_the_order_of_their_numbers():
         store(swarm, stack, number)
     found = history.heads_by_stack(swarm.view)
     assert {stack: [head.number for head in heads] for stack, heads in found.items()} == {"shop": [9, 10], "blog": [1]}
-
-
-def test_the_record_of_a_stopped_client_goes_with_its_deployment():
-    swarm = DataSwarm()
-    first, second = store(swarm, "shop", 1), store(swarm, "shop", 2)
-    for client_id, deployment in (("ann", first), ("bob", second)):
-        swarm.apply(ENDED_WRITES.put(swarm.view, client_id, EndedWrites(deployment_key=deployment.key)))
-    swarm.apply(*history.plan_forgetting(swarm.view, [first]))
-    assert list(ENDED_WRITES.all(swarm.view)) == ["bob"]
 
 
 def test_a_rollback_goes_past_all_deployments_that_have_changed_nothing():

@@ -12,8 +12,6 @@ import posixpath
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-import msgspec
-
 from shoal.cli.stacks.git.checkout import origin_of, paths_of, read_checkout, resolved
 from shoal.cli.stacks.losses.git_files import project_path
 from shoal.cli.stacks.losses.git_history import (
@@ -47,7 +45,6 @@ from shoal.cli.stacks.project_files.read_only import deployed_secrets
 from shoal.cli.stacks.project_files.uploads import MountContent
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.windows import posix_path
-from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.converting.folders import bind_mounts
@@ -66,10 +63,6 @@ from shoal.model.containers.project_files import sent_files
 from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease
 from shoal.model.stacks.effects import Effect, ValueOrigins
-
-
-def read_live_release(client: Client, stack: str) -> LiveRelease:
-    return msgspec.convert(client.get(f"/shoal/stacks/{stack}/release"), LiveRelease)
 
 
 class ReleaseComparison:

@@ -78,7 +78,7 @@ class VolumeKinds:
     def __init__(self, view: SwarmView, specs: Iterable[ServiceSpec] = ()) -> None:
         self._view = view
         self._specs = {spec.name: spec for spec in specs}
-        # a deployment writes one service after another, but its whole file counts from the start
+        # the leader plans one service after another, but its whole file counts from the start
         first = next(iter(self._specs.values()), None)
         deployment = deployment_being_written(view, first) if first is not None else None
         self._deployment = deployment or DeploymentHead(stack="", number=0, at_ns=0, author="")

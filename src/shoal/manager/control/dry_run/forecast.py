@@ -1,7 +1,8 @@
-"""Predicts what a deployment or a rollback does to the existing services and their tasks."""
+"""Predicts what a write does to an existing service and its tasks."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 from shoal.core.effects.wording import warning_text
@@ -9,32 +10,29 @@ from shoal.core.orchestrate import global_, replicated
 from shoal.core.orchestrate.rollout_requests import present_tasks
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.update_context import Lookups
-from shoal.core.services.data_sources import written_mounts
 from shoal.core.services.defaults import is_job, is_replicated
-from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import CANARY
-from shoal.manager.control.dry_run.stage import PayloadForecast, Stage
-from shoal.manager.control.effects import effects_of_deployment
-from shoal.manager.control.payloads import Deployment
-from shoal.manager.control.service_images import auth_of
-from shoal.manager.control.service_payloads import uses_of, versions_of
+from shoal.manager.control.dry_run.stage import Stage
+from shoal.manager.control.service_payloads import uses_of, versions_of, with_payload_ids
 from shoal.manager.control.service_plans import (
     ROLLBACK_PREVIOUS,
     ServiceUpdate,
-    ended_protections,
+    evidence_about,
     losses_of_change,
+    new_service,
     rolled_back_to,
     updated_service,
+    warnings_of_harm,
+    warnings_of_update,
 )
-from shoal.model.actions import Create, PatchTask, Remove, Replace
+from shoal.model.actions import Create, PatchTask, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.deployments import Remark
-from shoal.model.objects import Network, Node, Service, Task
-from shoal.model.requests import DeploymentRequest
+from shoal.model.objects import Node, Service, Task
 from shoal.model.rollouts import SlotKey
-from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
-from shoal.model.stacks.effects import Effect, Evidence, Kind
-from shoal.model.states import TaskState, UpdateState
+from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, Evidence
+from shoal.model.states import TaskState
 from shoal.store.view import View
 
 
@@ -59,84 +57,24 @@ class ServiceForecast(Struct):
     losses: tuple[Effect, ...] = ()
 
 
-class Forecast(Struct):
-    """The effects of a deployment, also on services outside it. `refusals`: of what is left out for that reason."""
-
-    payloads: tuple[PayloadForecast, ...]
-    services: tuple[ServiceForecast, ...]
-    refusals: tuple[Remark, ...] = ()
-    # services whose write would have no effect
-    unchanged: tuple[str, ...] = ()
-    effects: tuple[Effect, ...] = ()
-
-
-def forecast_deployment(view: View, request: DeploymentRequest, now_ns: int) -> Forecast:
-    """Return what a deployment would do to the existing secrets, configs and services."""
-    stage = Stage(view, now_ns)
-    for name in request.removed:
-        if (service := view.by_name(Service, name)) is not None:
-            stage.apply([Remove(kind="service", id=service.id)])
-    for name in request.networks:
-        if view.by_name(Network, name) is None:
-            stage.apply([Create(object=Network(id=name, spec=NetworkSpec(name=name, driver="overlay")))])
-    deployment = Deployment(service_names=[spec.name for spec in request.services])
-    payloads: list[SecretSpec | ConfigSpec] = [*request.secrets, *request.configs]
-    for payload in payloads:
-        with stage.refusable("secret" if isinstance(payload, SecretSpec) else "config", payload.name):
-            stage.write_payload(payload, deployment)
-    for spec in request.services:
+def forecast_services(
+    view: View, specs: Sequence[ServiceSpec], now_ns: int
+) -> tuple[list[ServiceForecast], list[Remark]]:
+    """Return what writing these specs one by one would do to the existing services, and the refusals."""
+    stage, forecasts = Stage(view, now_ns), []
+    for named in specs:
+        spec, service = with_payload_ids(view, named), view.service_named(named.name)
         with stage.refusable("service", spec.name):
-            stage.write_service(spec, request.registry_auths.get(spec.name, ""), warns_of_harm=not request.stack)
-    services = [
-        _forecast(stage.view, before, after, now_ns, stage.warnings.get(before.id, ()))
-        for before in view.find(Service)
-        if (after := stage.view.get(Service, before.id)) is not None
-        and (before.id in stage.warnings or after.spec_version != before.spec_version)
-    ]
-    return Forecast(
-        payloads=tuple(stage.payloads),
-        services=tuple(services),
-        refusals=tuple(stage.refusals),
-        unchanged=_unchanged(view, request, services),
-        effects=tuple(_effects(view, stage.view, request, services)) if request.stack else (),
-    )
-
-
-def _effects(before: View, after: View, request: DeploymentRequest, forecasts: list[ServiceForecast]) -> list[Effect]:
-    names = [forecast.after.name for forecast in forecasts]
-    effects = effects_of_deployment(before, after, request.stack, request.origins, names)
-    for forecast in forecasts:
-        name = forecast.after.name
-        service, changed = before.service_named(name), after.service_named(name)
-        if service is not None and changed is not None and forecast.before != forecast.after:
-            warnings = ended_protections(before, service, changed)
-            effects += [Effect(kind=Kind.PROTECTION_ENDS, text=warning) for warning in warnings]
-    return effects
-
-
-def _unchanged(view: View, request: DeploymentRequest, forecasts: list[ServiceForecast]) -> tuple[str, ...]:
-    same = {each.after.name for each in forecasts if each.before == each.after and not each.warnings}
-    idle = {
-        name
-        for name in same
-        if (service := view.by_name(Service, name))
-        and not _awaits_write(view, service)
-        and request.registry_auths.get(name) in (None, auth_of(service.spec))
-    }
-    # services may share a volume if one deployment writes them all (core/data/volumes/writers.py)
-    changed = {source for spec in request.services if spec.name not in idle for source in written_mounts(spec, "", 1)}
-    return tuple(
-        spec.name for spec in request.services if spec.name in idle and changed.isdisjoint(written_mounts(spec, "", 1))
-    )
-
-
-def _awaits_write(view: View, service: Service) -> bool:
-    """Whether writing the same spec would run a job, resume an update, or end a wait for data or for another writer."""
-    is_settled = service.update_status is None or service.update_status.state == UpdateState.COMPLETED
-    others = filter(None, map(view.service, service.predecessor_ids))
-    has_rival = any(each.id not in service.partner_ids and service.id not in each.partner_ids for each in others)
-    starts_tasks = (is_job(service.spec) or not is_settled) and not has_scheduled_runs(service.spec)
-    return starts_tasks or bool(service.payloads_due_ns) or has_rival
+            if service is None:
+                stage.apply([Create(object=new_service(stage.view, f"service {spec.name}", spec, "", now_ns))])
+                continue
+            update = ServiceUpdate(version=service.meta.version, spec=spec)
+            changed = updated_service(stage.view, service, update, now_ns)
+            warnings = warnings_of_update(stage.view, service, changed)
+            warnings += warnings_of_harm(stage.view, service, changed, *evidence_about(spec))
+            stage.apply([Replace(object=changed)])
+            forecasts.append(forecast_of(stage.view, service, changed, now_ns, tuple(warnings)))
+    return forecasts, stage.refusals
 
 
 def forecast_rollback(view: View, service: Service, spec_version: int | None, now_ns: int) -> ServiceForecast:
@@ -149,10 +87,11 @@ def forecast_rollback(view: View, service: Service, spec_version: int | None, no
         changed = rolled_back_to(stage.view, service, spec_version, now_ns)
     stage.apply([Replace(object=changed)])
     losses = tuple(losses_of_change(view, service, changed, Evidence.WAY_BACK))
-    return replace(_forecast(stage.view, service, changed, now_ns, tuple(map(warning_text, losses))), losses=losses)
+    return replace(forecast_of(stage.view, service, changed, now_ns, tuple(map(warning_text, losses))), losses=losses)
 
 
-def _forecast(view: View, before: Service, after: Service, now_ns: int, warnings: tuple[str, ...]) -> ServiceForecast:
+def forecast_of(view: View, before: Service, after: Service, now_ns: int, warnings: tuple[str, ...]) -> ServiceForecast:
+    """`view`: the store after the write."""
     used = versions_of(view, before.spec)
     changed = {
         f"{use.kind} {use.name}" for use in uses_of(view, after.spec) if used.get(use.id, use.version) != use.version

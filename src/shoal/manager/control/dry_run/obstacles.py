@@ -136,15 +136,20 @@ def _check_alone(view: View, spec: ServiceSpec) -> ServiceSpec:
 
 def _check_replacement(view: View, spec: ServiceSpec) -> None:
     """Check that the swarm would store a valid spec, in the place of the service with its name. Raises ShoalError."""
-    present = view.by_name(Service, spec.name)
-    if present is not None:
-        if present.spec.labels.get(NAMESPACE_LABEL) != spec.labels.get(NAMESPACE_LABEL):
-            raise ShoalError(
-                f"a service named {spec.name} already exists and does not belong to this stack; rename one of them"
-            )
+    check_same_stack(view, spec)
+    if (present := view.by_name(Service, spec.name)) is not None:
         before, after = mode_word(present.spec.mode), mode_word(spec.mode)
         if before != after:
             raise ShoalError(f"the mode can't be changed from {before} to {after}: remove the service first")
+
+
+def check_same_stack(view: View, spec: ServiceSpec) -> None:
+    """Raises ShoalError if a service outside its stack has the name of this one."""
+    present = view.by_name(Service, spec.name)
+    if present is not None and present.spec.labels.get(NAMESPACE_LABEL) != spec.labels.get(NAMESPACE_LABEL):
+        raise ShoalError(
+            f"a service named {spec.name} already exists and does not belong to this stack; rename one of them"
+        )
 
 
 def _changed_networks(view: View, request: StackCheckRequest) -> Iterator[tuple[str, Difference]]:

@@ -1,6 +1,8 @@
+import msgspec
 import pytest
 
-from shoal.cli.deployments.pruning import reason_to_go_first
+from shoal.core.deployments.early_removals import reason_to_go_first
+from shoal.model.specs import ServiceSpec
 
 
 def volume(name, export="", subpath="", **further):
@@ -15,7 +17,8 @@ def folder(path):
 
 
 def spec(name, mount):
-    return {"Name": name, "Labels": {}, "TaskTemplate": {"ContainerSpec": {"Image": "db", "Mounts": [mount]}}}
+    template = {"ContainerSpec": {"Image": "db", "Mounts": [mount]}}
+    return msgspec.convert({"Name": name, "TaskTemplate": template}, ServiceSpec)
 
 
 @pytest.mark.parametrize(
@@ -34,5 +37,5 @@ def spec(name, mount):
     ],
 )
 def test_a_pruned_service_goes_first_if_another_writes_to_its_data_under_any_name(old, new, goes_first):
-    reason = reason_to_go_first(spec("db", old), {"postgres": spec("postgres", new)}, present=["db"])
+    reason = reason_to_go_first(spec("db", old), [spec("postgres", new)], present=["db"])
     assert reason == ("postgres writes to its data" if goes_first else "")
