@@ -185,5 +185,7 @@ def present_tasks(service: Service, tasks: Iterable[Task], nodes: Mapping[str, N
         for task in slot.present:
             node = nodes.get(task.node_id)
             is_left_alone = by_node and (node is None or node.spec.availability != Availability.ACTIVE)
-            if not is_down(node) and not is_left_alone:
+            # a migration stays done if its node fails afterwards
+            is_done = not by_node and has_succeeded(task, service)
+            if is_done or (not is_down(node) and not is_left_alone):
                 yield task
