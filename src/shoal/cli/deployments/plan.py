@@ -89,12 +89,9 @@ def release_path(stack: str) -> str:
 
 def make_plan(draft: Draft, checkout: Checkout, turn: Turn | None = None) -> Plan:
     """The images must be built by now, unless it is a dry run."""
-    request = draft.request
-    logins = SentLogins(request.options.login_sending)
-    specs = draft.images.specs(
-        draft.current, draft.desired, request.options.resolve_image, logins, quiet=request.is_dry_run
-    )
-    return _plan_of(draft, specs, logins, release_of(draft, specs, logins, checkout, turn))
+    logins = SentLogins(draft.request.options.login_sending)
+    release, specs = release_of(draft, logins, checkout, turn)
+    return _plan_of(draft, specs, logins, release)
 
 
 def _plan_of(draft: Draft, specs: Mapping[str, ReadOnlyJson], logins: SentLogins, release: ReleaseRequest) -> Plan:

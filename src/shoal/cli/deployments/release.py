@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from typing import TypeVar
 
 import msgspec
@@ -13,6 +14,7 @@ from shoal.cli.stacks.git.checkout import Checkout, origin_of
 from shoal.cli.stacks.image_sources import sources_of
 from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.client.author import author
+from shoal.client.parallel import in_parallel
 from shoal.compose.builds import build_sources
 from shoal.compose.converting.aliases import scoped_name
 from shoal.core.services.kinds import has_clients
@@ -28,20 +30,21 @@ T = TypeVar("T", bound=Spec)
 
 
 def release_of(
-    draft: Draft, specs: Mapping[str, ReadOnlyJson], logins: SentLogins, checkout: Checkout, turn: Turn | None
-) -> ReleaseRequest:
-    """`specs`: of the services, with their images resolved. A dry run has no turn."""
-    stack, policy = draft.desired, draft.request.policy
+    draft: Draft, logins: SentLogins, checkout: Checkout, turn: Turn | None
+) -> tuple[ReleaseRequest, Mapping[str, ReadOnlyJson]]:
+    """Return it with the specs of its services, whose images are resolved. A dry run has no turn."""
+    stack, request, policy = draft.desired, draft.request, draft.request.policy
+    specs, image_ports = in_parallel(
+        partial(
+            draft.images.specs, draft.current, stack, request.options.resolve_image, logins, quiet=request.is_dry_run
+        ),
+        partial(_image_ports, draft),
+    )
     services = _typed(specs.values(), ServiceSpec)
     auths = {spec.name: auth for spec in services for auth in logins.headers(spec.labels[IMAGE_LABEL]).values()}
-    in_files = dict(_services_in_files(draft))
-    exposed = {name: ports for name, service in in_files.items() if (ports := _tcp_ports(service.get("expose")))}
-    without_ports = [
-        spec
-        for spec in services
-        if in_files.get(spec.name, {}).get("build") and not in_files[spec.name].get("expose") and not has_clients(spec)
-    ]
-    return ReleaseRequest(
+    in_files = _services_in_files(draft)
+    exposed = {name: ports for name, service in in_files if (ports := _tcp_ports(service.get("expose")))}
+    release = ReleaseRequest(
         services=services,
         networks=_typed(stack.networks.values(), NetworkSpec),
         secrets=_typed(stack.secrets.values(), SecretSpec),
@@ -52,7 +55,7 @@ def release_of(
         filled=stack.filled_paths,
         may_finish=stack.may_finish,
         exposed_ports=exposed,
-        image_ports=_image_ports(draft, without_ports),
+        image_ports=image_ports,
         builds={scoped_name(stack.name, key): build for key, build in build_sources(draft.project).items()},
         provenance=_provenance(draft, checkout),
         author=author(),
@@ -62,6 +65,7 @@ def release_of(
         awaits_verdict=policy.waits,
         checkout_effects=tuple(draft.checkout_effects),
     )
+    return release, specs
 
 
 def _typed(bodies: Iterable[ReadOnlyJson], kind: type[T]) -> tuple[T, ...]:
@@ -87,9 +91,11 @@ def _services_in_files(draft: Draft) -> Iterator[tuple[str, Json]]:
             yield name, service
 
 
-def _image_ports(draft: Draft, specs: Iterable[ServiceSpec]) -> dict[str, tuple[int, ...]]:
-    """Return the ports that the images of these services expose."""
-    images = {spec.name: spec.labels[IMAGE_LABEL] for spec in specs}
+def _image_ports(draft: Draft) -> dict[str, tuple[int, ...]]:
+    """Return the ports that the project's own images expose, for the services whose files name no port at all."""
+    built = (name for name, service in _services_in_files(draft) if service.get("build") and not service.get("expose"))
+    specs = _typed((draft.desired.services[name] for name in built), ServiceSpec)
+    images = {spec.name: spec.labels[IMAGE_LABEL] for spec in specs if not has_clients(spec)}
     sources = sources_of(draft.current.client, images.values())
     return {name: ports for name, image in images.items() if (ports := _tcp_ports(list(sources[image].exposed_ports)))}
 

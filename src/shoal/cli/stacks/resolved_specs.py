@@ -7,6 +7,7 @@ must be replaced although the spec is the same, as after a failed migration, `Fo
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 
 import click
 
@@ -16,6 +17,7 @@ from shoal.cli.services.spec import familiar_image
 from shoal.cli.stacks.image_sources import sources_of
 from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.stacks.state import CurrentStack
+from shoal.client.parallel import in_parallel
 from shoal.compose.stack import Stack
 from shoal.language.image_reference import has_registry
 from shoal.language.stack_labels import IMAGE_LABEL
@@ -36,10 +38,17 @@ def specs_to_send(
     """
     # once for each image, so that services which share a tag also share its digest
     users = [spec for name, spec in stack.services.items() if _is_looked_up(current, spec, resolve[name])]
-    answers = logins.look_up(current.client, dict.fromkeys(map(_image_of, users)))
+    answers, unfinished = in_parallel(
+        partial(logins.look_up, current.client, dict.fromkeys(map(_image_of, users))),
+        lambda: [name for name in stack.services if _needs_another_run(current, name)],
+    )
+    forced = {*current.run_again, *unfinished}
     images = {image: _resolved_or_live(current, image, found, quiet=quiet) for image, found in answers.items()}
     found = {spec["Name"]: images[_image_of(spec)] for spec in users}
-    return {name: _spec_to_send(current, spec, found.get(name)) for name, spec in stack.services.items()}
+    return {
+        name: _spec_to_send(current, spec, found.get(name), is_forced=name in forced)
+        for name, spec in stack.services.items()
+    }
 
 
 def _image_of(spec: ReadOnlyJson) -> str:
@@ -82,7 +91,9 @@ def _was_pulled(current: CurrentStack, image: str) -> bool:
     return bool(sources_of(current.client, [image])[image].pulled_digest)
 
 
-def _spec_to_send(current: CurrentStack, desired: ReadOnlyJson, found: ResolvedImage | None) -> ReadOnlyJson:
+def _spec_to_send(
+    current: CurrentStack, desired: ReadOnlyJson, found: ResolvedImage | None, *, is_forced: bool
+) -> ReadOnlyJson:
     present = (current.by_kind["service"].get(desired["Name"]) or {}).get("Spec")
     template = dict(desired["TaskTemplate"])
     requested = template["ContainerSpec"]["Image"]
@@ -106,14 +117,13 @@ def _spec_to_send(current: CurrentStack, desired: ReadOnlyJson, found: ResolvedI
     if is_only_here:
         template["ContainerSpec"]["PullOptions"] = {"IsBuilt": True}
     if present is not None:
-        is_forced = desired["Name"] in current.run_again or _needs_another_run(current, desired["Name"])
         template["ForceUpdate"] = present["TaskTemplate"].get("ForceUpdate", 0) + is_forced
     return {**desired, "TaskTemplate": template}
 
 
 def _needs_another_run(current: CurrentStack, name: str) -> bool:
     """Whether a service that runs once didn't complete. Deploying again is how users try again, as with Compose."""
-    service = current.by_kind["service"][name]
-    if is_job(service) or not may_stop_restarting(service):
+    service = current.by_kind["service"].get(name)
+    if service is None or is_job(service) or not may_stop_restarting(service):
         return False
     return has_unfinished_run(service, current.tasks_of(service))
