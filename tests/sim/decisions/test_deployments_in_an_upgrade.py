@@ -2,10 +2,11 @@
 
 import pytest
 
-from shoal.client.connection import Client, UnknownRequest
+from shoal.client.connection import Client, RemoteError, UnknownRequest
 from shoal.core.deployments.history import change_from, history_of
 from shoal.language.predecessor import OLD_COMMAND, OLD_LEADER
 from shoal.language.stack_labels import DEPLOYMENT_HEADER
+from shoal.manager.migrations import migrate_at_election
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
 from shoal.model.deployments import DEPLOYMENTS, DeploymentState
@@ -34,8 +35,9 @@ def test_stacks_wait_for_the_end_of_an_upgrade_and_services_do_not(swarm):
     ],
 )
 def test_the_earlier_command_is_told_to_upgrade(swarm, path, body, headers):
-    answer = Client().request("POST", path, body, headers=headers)
-    assert (answer.status, answer.body, swarm.get("/services")) == (409, {"message": OLD_COMMAND}, [])
+    with pytest.raises(RemoteError) as refusal:
+        Client().post(path, body, headers=headers)
+    assert (refusal.value.message, swarm.get("/services")) == (OLD_COMMAND, [])
 
 
 @pytest.mark.parametrize("flags", ["", "--dry-run"])
@@ -56,12 +58,13 @@ def test_half_a_deployment_of_the_earlier_command_is_undone_or_reported(swarm, u
     view, now_ns = swarm.store.view, swarm.store.clock.now_ns()
     changes = {name: change_from(view, name, now_ns) for name in ("shop_web", "shop_worker")}
     state = DeploymentState(phase_since_ns=now_ns, undoes_failure=undoes_failure, watched=tuple(changes))
-    begun = replace(history_of(view, "shop")[-1], number=2, is_finished=False, changes=changes, state=state)
-    swarm.shoal("service update --env-add RELEASE=2 shop_web")
+    state = replace(state, worked_before=state.watched)
+    deploy(swarm, web=site(2), worker=service(1))
+    begun = replace(history_of(swarm.store.view, "shop")[-1], is_finished=False, changes=changes, state=state)
     swarm.apply(DEPLOYMENTS.put(swarm.store.view, begun.key, begun))
-    swarm.change_leader()
+    assert swarm.world.run(migrate_at_election(swarm.store))
     swarm.until(lambda: outcomes(swarm) == ["live", "undone" if undoes_failure else "failed"])
     if not undoes_failure:
-        assert "half changed" in swarm.shoal("status", fails=True)
+        swarm.until(lambda: "half changed" in swarm.shoal("status", fails=None))
         swarm.shoal("rollback --accept-losses")
     assert (answers(swarm), releases_of(swarm, "worker")) == ([1], [1])

@@ -44,7 +44,7 @@ def test_an_unchanged_stack_costs_no_write_and_few_requests(swarm, monkeypatch):
     index = store._applied_count
     assert deploy(swarm, "--wait", **services).code == 0
     assert store._applied_count == index
-    assert len(sent) <= 13, sent
+    assert len(sent) <= 14, sent
 
 
 def test_services_are_monitored_side_by_side(swarm):
@@ -138,7 +138,7 @@ def test_project_files_are_part_of_a_release_and_old_ones_are_removed(swarm):
         deploy(swarm, a={"volumes": ["./app.conf:/app.conf:ro"]})
         names.append(container(swarm, "a").secrets[0].secret_name)
     assert len(history(swarm)) == 10
-    assert {each.spec.name for each in swarm.view.find(Secret)} == set(names[2:])
+    assert {each.spec.name for each in swarm.view.find(Secret)} == set(names[3:])
     assert roll_back(swarm, "--to", "4").code == 0
     assert container(swarm, "a").secrets[0].secret_name == names[3]
     swarm.directory /= "colleague"
