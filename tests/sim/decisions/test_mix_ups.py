@@ -86,7 +86,7 @@ def test_a_shallow_clone_leaves_the_stack_guarded_even_if_the_project_has_moved(
     monkeypatch.chdir(top / "other")
     assert "another git repository" in deploy(swarm, fails=True, web=service(3))
     monkeypatch.chdir(top / "ours" / "app")
-    deploy(swarm, web=service(4))
+    deploy(swarm, "--accept-losses", web=service(4))
     assert releases_of(swarm, "web") == [4]
 
 

@@ -26,7 +26,7 @@ PROJECT = {
             "image": "busybox",
             "environment": {"STOPS_IN": "0.1"},
             "volumes": ["data:/rows"],
-            "deploy": {"labels": {"shoal.volume-kind": "database"}, "update_config": QUICK},
+            "deploy": {"update_config": QUICK},
         },
     },
     "volumes": {"data": {}, "other": {}},

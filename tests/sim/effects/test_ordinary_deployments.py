@@ -1,11 +1,10 @@
 """What a team with CI does in a year. A refusal of any of it would stop their jobs for nothing."""
 
-import copy
 from collections.abc import Callable
 
 import pytest
 
-from tests.sim.effects.company import QUICK, ROUTE, SERVES, SMALL, Company
+from tests.sim.effects.company import QUICK, ROUTE, SERVES, Company
 from tests.sim.losses.team import commit, git
 
 pytestmark = pytest.mark.usefixtures("images")
@@ -223,10 +222,9 @@ def the_database_is_upgraded_and_tuned(company):
 
 
 @ordinary
-def a_setting_of_a_pulled_server_is_reverted(company):
-    company.services["search"] = copy.deepcopy(SMALL) | {"volumes": ["reports:/index"]}
-    for command in ("serve", "serve --verbose", "serve"):
-        company.services["search"]["command"] = command
+def the_command_of_the_worker_is_reverted(company):
+    for command in ("work", "work --verbose", "work"):
+        company.services["worker"]["command"] = command
         company.push()
 
 

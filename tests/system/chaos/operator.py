@@ -15,7 +15,7 @@ from tests.system.chaos.sickness import Sickness
 from tests.system.chaos.stage import Stage
 from tests.system.chaos.witness.evidence import Claim, Command, Evidence, Excuse, Period, ReleaseClaim
 
-DEPLOY = "shoal stack deploy $FILES --prune --wait --timeout 2m shop"
+DEPLOY = "shoal stack deploy $FILES --prune --accept-losses --wait --timeout 2m shop"
 BUSY_SECONDS = 120.0
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from shoal.core.data.volumes.keeping import is_replaceable
-from shoal.core.effects.release import Release
+from shoal.core.effects.release import PROGRAM, Release, ValueKey
 from shoal.core.services.data_sources import all_mounts, may_hold_data
 from shoal.core.services.database_images import image_name_of
 from shoal.core.services.kept_mounts import is_unnamed, mount_at
@@ -38,7 +38,7 @@ def mount_effects(live: Release, wanted: Release) -> Iterator[Effect]:
                 if is_unnamed(mount) and name not in sources and image_name_of(spec) in new_images:
                     remedy = "to rename the service, first give that path a named volume and deploy"
                     effect = replace(effect, remedy=remedy)
-                elif name not in sources and name not in live.data_kinds:
+                elif name not in sources and ValueKey(PROGRAM, name, "") not in live.values:
                     effect = replace(effect, evidence=(Evidence.UNDO_REMOVES_SERVICE,))
                 yield effect
         if name in sources:

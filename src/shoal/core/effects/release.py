@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from shoal.core.orchestrate.comparison import comparable_template
 from shoal.model.specs import ServiceSpec
-from shoal.model.volumes.kinds import VolumeKind
 
 VARIABLE, SECRET, CONFIG, FILES, PROGRAM = "variable", "secret", "config", "files", "program"
 
@@ -25,12 +24,11 @@ class ValueKey(NamedTuple):
 
 
 class Release(NamedTuple):
-    """`runs`: how often each job has been started. `data_kinds`: of the data on which an earlier image may do harm."""
+    """`runs`: how often each job has been started."""
 
     specs: Mapping[str, ServiceSpec] = {}
     values: Mapping[ValueKey, bytes] = {}
     runs: Mapping[str, int] = {}
-    data_kinds: Mapping[str, VolumeKind] = {}
 
 
 def values_in_spec(spec: ServiceSpec, *, has_data: bool) -> dict[ValueKey, bytes]:

@@ -7,10 +7,9 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from shoal.core.effects.ledger import ValueEvidence
-from shoal.core.effects.release import CONFIG, FILES, PROGRAM, SECRET, VARIABLE, Release, ValueKey, image_of
+from shoal.core.effects.release import CONFIG, FILES, PROGRAM, SECRET, VARIABLE, Release, ValueKey
 from shoal.core.effects.wording import listed_names, shown_path
 from shoal.model.stacks.effects import Effect, Evidence, Kind
-from shoal.model.volumes.kinds import VolumeKind
 
 
 class _Verb(NamedTuple):
@@ -44,10 +43,7 @@ def value_effects(
             groups[key.kind, key.service, verb, about].append(key.name)
     for (kind, service, verb, about), names in groups.items():
         if kind == PROGRAM:
-            is_database = live.data_kinds.get(service) == VolumeKind.DATABASE
-            # as in an automatic undo, another command counts only for a database
-            if is_database or image_of(live.specs[service]) != image_of(wanted.specs[service]):
-                yield _effect_on_data(service, about)
+            yield _effect_on_data(service, about)
         else:
             yield _effect(kind, service, names, verb, about)
 

@@ -146,16 +146,15 @@ def _stack_release(view: View, stack: str, outsiders: Collection[str] = ()) -> R
 
 
 def _release(view: View, services: Iterable[Service]) -> Release:
-    specs, values, runs, data_kinds = {}, dict[ValueKey, bytes](), {}, {}
+    specs, values, runs = {}, dict[ValueKey, bytes](), {}
     for service in services:
         spec = specs[service.spec.name] = service.spec
-        if not is_meant_to_end(service) and (kind := kind_that_holds_back(view, service)) is not None:
-            data_kinds[spec.name] = kind
-        values |= values_in_spec(spec, has_data=spec.name in data_kinds)
+        has_data = kind_that_holds_back(view, service) is not None and not is_meant_to_end(service)
+        values |= values_in_spec(spec, has_data=has_data)
         values.update(_mounted_values(view, spec))
         if service.job_status is not None:
             runs[spec.name] = service.job_status.iteration
-    return Release(specs, values, runs, data_kinds)
+    return Release(specs, values, runs)
 
 
 def _mounted_values(view: View, spec: ServiceSpec) -> Iterator[tuple[ValueKey, bytes]]:

@@ -101,6 +101,6 @@ def lose_everything(operator: Operator) -> None:
     state, _, volumes = "".join(recovering).partition("\n")
     operator.do(f"env ADDRESS=$NETWORK.1 bash -euc {shlex.quote(state)}")
     # the images were built anew
-    operator.do("shoal stack deploy $FILES shop")
+    operator.do("shoal stack deploy $FILES --accept-losses shop")
     operator.do(f"bash -euc {shlex.quote(volumes)}")
     operator.edit("learn_keys; join_hosts")
