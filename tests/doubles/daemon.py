@@ -322,10 +322,10 @@ class MemoryDaemon:
             raise Unavailable(STAY)
         self.node_id, self.state, self.the_manager = "", LocalNodeState.INACTIVE, None
 
-    async def task_logs(self, task: Task, options: LogOptions) -> AsyncIterator[LogLine]:
+    async def task_logs(self, task: Task, options: LogOptions) -> AsyncIterator[list[LogLine]]:
         for line in self.task_lines.get(task.id, ()):
             if getattr(options, line.stream):
-                yield line
+                yield [line]
 
     async def post_to_leader(self, path: str, body: bytes) -> bool:
         return False

@@ -304,7 +304,9 @@ class FakeVolumes:
 
 
 class EmptyLogArchive:
-    async def read(self, service_ids: Sequence[str], options: LogOptions) -> AsyncIterator[tuple[ArchivedLine, ...]]:
+    async def read(
+        self, service_ids: Sequence[str], options: LogOptions, stack: str = ""
+    ) -> AsyncIterator[tuple[ArchivedLine, ...]]:
         yield ()
 
     def clear(self) -> None:

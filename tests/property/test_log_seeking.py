@@ -79,6 +79,6 @@ def test_little_of_a_long_log_is_read_even_after_its_task_was_removed(tmp_path, 
     assert len(read(path, options)) == 5
     # as if the clock had been set back before the task ended
     os.utime(path.rename(tmp_path / "1.1.task.0"), (0, 0))
-    assert len(list(_read_folder(tmp_path, options))) == 5
-    assert len(list(_read_folder(tmp_path, LogOptions(tail=5)))) == 5
+    assert len(list(_read_folder(tmp_path, "", options))) == 5
+    assert len(list(_read_folder(tmp_path, "", LogOptions(tail=5)))) == 5
     assert bytes_read() - before < 6_000_000

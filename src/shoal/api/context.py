@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import Protocol
 
 from aiohttp import web
@@ -289,8 +289,8 @@ class ApiContext(Protocol):
     async def fetch_from_leader(self, request: web.Request) -> tuple[int, bytes]:
         """Return status and body of the leader's response to a request. Raises like `forward`."""
 
-    def task_logs(self, task: Task, options: LogOptions) -> AsyncIterator[LogLine]:
-        """Yield the output of a task on any node. Raises Unavailable if its node does not answer."""
+    def task_logs(self, task: Task, options: LogOptions) -> AsyncIterator[Sequence[LogLine]]:
+        """Yield the output of a task on any node, in batches. Raises Unavailable if its node does not answer."""
 
     async def inspect_remote(self, reference: str, registry_auth: str) -> RemoteManifest:
         """Ask a registry for an image's manifest.

@@ -38,6 +38,8 @@ class LogRequest(Struct):
     options: LogOptions
     timestamps: bool = False
     details: bool = False
+    # if it is given, all lines are sent as those of this stream
+    only_stream: str = ""
 
 
 def read_log_request(
@@ -93,20 +95,27 @@ def format_line(
 def format_lines(
     lines: Iterable[LogLine], request: LogRequest, attributes: Mapping[str, str] | None, *, multiplexed: bool
 ) -> bytes:
-    """Format lines for sending, like `format_line`. Long logs spend their time here, so it makes few calls a line."""
-    details = details_text(attributes).encode() + b" " if request.details and attributes is not None else b""
-    parts: list[bytes] = []
+    """Format lines for sending, like `format_line`."""
+    details = details_prefix(attributes) if request.details and attributes is not None else b""
+    return b"".join(each_formatted(lines, request, details, multiplexed=multiplexed))
+
+
+def each_formatted(lines: Iterable[LogLine], request: LogRequest, details: bytes, *, multiplexed: bool) -> list[bytes]:
+    """Long logs spend their time here, so it makes few calls a line. `details`: from `details_prefix`, or empty."""
+    formatted: list[bytes] = []
     prefix, prefix_ns = details, -1
     for line in lines:
         if request.timestamps and line.at_ns != prefix_ns:
             # lines written together share a timestamp
             prefix, prefix_ns = format_time_fixed(line.at_ns).encode() + b" " + details, line.at_ns
-        if multiplexed:
-            parts.append(frame_head(line.stream, len(prefix) + len(line.data)))
-        if prefix:
-            parts.append(prefix)
-        parts.append(line.data)
-    return b"".join(parts)
+        payload = prefix + line.data
+        head = frame_head(request.only_stream or line.stream, len(payload)) if multiplexed else b""
+        formatted.append(head + payload)
+    return formatted
+
+
+def details_prefix(attributes: Mapping[str, str]) -> bytes:
+    return details_text(attributes).encode() + b" "
 
 
 def warning_line(reason: str, now_ns: int) -> LogLine:

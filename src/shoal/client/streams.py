@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import json
+import struct
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any, Protocol
 
 from shoal.errors import ShoalError
 
 HEADER_BYTES = 8
+_HEADER = struct.Struct(">B3sI")
+READ_BYTES = 1 << 18
 MULTIPLEXED = "application/vnd.docker.multiplexed-stream"
 # a frame holds one line; a larger size means that this isn't a frame
 MAX_FRAME_BYTES = 64 << 20
@@ -27,29 +31,44 @@ class Readable(Protocol):
 
 
 def read_frames(source: Readable) -> Iterator[tuple[int, bytes]]:
-    """Yield (stream number, payload) from a multiplexed stream: 1 is stdout, 2 stderr.
+    """Yield (stream number, payload) from a multiplexed stream: 1 is stdout, 2 stderr. Raises ShoalError."""
+    return chain.from_iterable(read_frame_batches(source))
+
+
+def read_frame_batches(source: Readable) -> Iterator[list[tuple[int, bytes]]]:
+    """Yield together the frames that have arrived together.
 
     Raises:
         ShoalError: the stream is truncated, isn't made of frames, or contains an error from the daemon.
     """
-    while header := _read_exactly(source, HEADER_BYTES, may_end=True):
-        stream, size = header[0], int.from_bytes(header[4:8], "big")
-        if stream > SYSTEM_ERROR or header[1:4] != b"\0\0\0" or size > MAX_FRAME_BYTES:
-            raise ShoalError("the daemon's log stream is corrupt: expected the beginning of a frame")
-        payload = _read_exactly(source, size)
-        if stream == SYSTEM_ERROR:
-            raise ShoalError(payload.decode(errors="replace").strip())
-        yield stream, payload
+    data, missing_bytes = b"", 1
+    while part := _read_at_least(source, missing_bytes):
+        data, start, frames = data + part, 0, list[tuple[int, bytes]]()
+        missing_bytes, length = 1, len(data)
+        while start + HEADER_BYTES <= length:
+            stream, padding, size = _HEADER.unpack_from(data, start)
+            end = start + HEADER_BYTES + size
+            if stream > SYSTEM_ERROR or padding != b"\0\0\0" or size > MAX_FRAME_BYTES:
+                yield frames
+                raise ShoalError("the daemon's log stream is corrupt: expected the beginning of a frame")
+            if end > length:
+                missing_bytes = end - length
+                break
+            if stream == SYSTEM_ERROR:
+                yield frames
+                raise ShoalError(data[start + HEADER_BYTES : end].decode(errors="replace").strip())
+            frames.append((stream, data[start + HEADER_BYTES : end]))
+            start = end
+        data = data[start:]
+        yield frames
+    if data:
+        raise ShoalError("the daemon's log stream was cut short")
 
 
-def _read_exactly(source: Readable, size: int, *, may_end: bool = False) -> bytes:
+def _read_at_least(source: Readable, size: int) -> bytes:
+    """Return less only at the end of the stream."""
     parts = bytearray()
-    while len(parts) < size:
-        part = source.read(size - len(parts))
-        if not part:
-            if may_end and not parts:
-                return b""
-            raise ShoalError("the daemon's log stream was cut short")
+    while len(parts) < size and (part := source.read(READ_BYTES)):
         parts += part
     return bytes(parts)
 

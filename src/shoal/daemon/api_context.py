@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import aclosing
 from functools import partial
 
@@ -122,12 +122,13 @@ class NodeContext:
         finally:
             response.release()
 
-    async def task_logs(self, task: Task, options: LogOptions) -> AsyncIterator[LogLine]:
-        """Yield the output of a task on any node, nothing if its container was removed."""
+    async def task_logs(self, task: Task, options: LogOptions) -> AsyncIterator[Sequence[LogLine]]:
+        """Yield the output of a task on any node in batches, nothing if its container was removed."""
         for container in self.engine.list():
             if container.config.labels.get(TASK_ID_LABEL) == task.id:
-                async for line in self.engine.streams.logs(container.id, options):
-                    yield line
+                async with aclosing(self.engine.streams.log_batches(container.id, options)) as batches:
+                    async for lines in batches:
+                        yield lines
                 return
         manager = self.manager()
         if manager is None or task.node_id == self.node_id:
@@ -138,8 +139,7 @@ class NodeContext:
                 aclosing(remote.log_batches(options)) as batches,
             ):
                 async for lines in batches:
-                    for line in lines:
-                        yield line
+                    yield lines
         except NotFound:
             return
 

@@ -424,8 +424,10 @@ class Streams(Protocol):
 class ArchivedLogs(Protocol):
     """The logs of removed tasks."""
 
-    def read(self, service_ids: Sequence[str], options: LogOptions) -> AsyncIterator[tuple[ArchivedLine, ...]]:
-        """Yield lines in batches, oldest first."""
+    def read(
+        self, service_ids: Sequence[str], options: LogOptions, stack: str = ""
+    ) -> AsyncIterator[tuple[ArchivedLine, ...]]:
+        """Yield lines in batches, oldest first. `stack`: also those of all other services that it has had."""
 
     def clear(self) -> None:
         """Delete all of them. Blocking."""

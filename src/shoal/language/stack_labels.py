@@ -27,3 +27,5 @@ ACCEPTS_STALE_HEADER = "X-Shoal-Accepts-Stale"
 STOPPED_LABEL = "io.shoal.stopped-replicas"
 # the labels of a service's login, allow list and maintenance page, if a person has set these; separated by commas
 GUARDS_BY_HAND_LABEL = "io.shoal.guards-by-hand"
+# of a response: the log has only the lines that a search has selected. Other daemons ignore that wish.
+SEARCHED_HEADER = "X-Shoal-Searched"

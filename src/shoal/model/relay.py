@@ -160,6 +160,8 @@ class ReadArchivedLogs(Struct, Call[ArchivedLines], tag="read-archived-logs"):
 
     service_ids: tuple[str, ...]
     options: LogOptions
+    # also those of all other services that this stack has had
+    stack: str = ""
 
 
 class AttachContainer(Struct, Call[StreamOpened], tag="attach-container"):

@@ -96,6 +96,35 @@ def test_a_forward_carries_a_pool_of_connections(laptop):
             assert stack.enter_context(connection.makefile("rb")).read().endswith(b"first\n")
 
 
+def test_a_search_finds_the_errors_of_a_renamed_service_and_of_a_new_task(laptop):
+    def release(name, text):
+        service = f"{name}: {{image: busybox, stop_signal: KILL, deploy: {{update_config: {{monitor: 1s}}}}, command: "
+        script = f"[sh, -c, 'seq 3; sleep 0.1; echo {text} >&2; sleep 0.1; seq 5 7; exec sleep 999']"
+        (laptop.folder / "blog.yaml").write_text(f"services: {{{service}{script}}}}}")
+        laptop.run("shoal stack deploy -c blog.yaml --resolve-image never --prune --wait blog")
+
+    def containers():
+        return "".join(laptop.lab.node(name).docker("ps", "-aq", "-f", "name=blog_web").stdout for name in ("m1", "w1"))
+
+    release("web", "KeyError")
+    release("app", "keyerror")
+    wait_for(lambda: not containers().strip(), "the containers are removed")
+    found = laptop.run("shoal stack logs --grep KeyError -C 1 blog 2>/dev/null").splitlines()
+    assert [(line.partition(".")[0], line.split()[-1]) for line in found] == [
+        ("blog_web", x) for x in ("3", "KeyError", "5")
+    ]
+    assert laptop.run("shoal stack logs --raw blog 2>/dev/null | grep -i keyerror") == "KeyError\nkeyerror\n"
+    assert laptop.run("shoal service logs --raw blog_app 2>&1 >/dev/null") == "keyerror\n"
+    with laptop.start("exec shoal service logs --raw --follow --grep KEYERR -i blog_app 2>/dev/null") as following:
+        try:
+            assert following.stdout.readline().strip() == "keyerror"
+            release("app", "KEYERROR")
+            assert following.stdout.readline().strip() == "KEYERROR"
+        finally:
+            following.terminate()
+    laptop.run("shoal stack rm blog")
+
+
 def test_a_failure_shows_its_log_which_outlives_its_tasks(laptop):
     broken = "sed -i 's/exec httpd/exit 3; httpd/' compose.yaml; echo second >www/index.html"
     assert "  web | second" in laptop.run(f"{broken}; {DEPLOY}", code=1)
@@ -106,3 +135,4 @@ def test_a_failure_shows_its_log_which_outlives_its_tasks(laptop):
     assert [line.split()[-1] for line in lines[:2]] == ["first", "second"]
     worker.kill()
     assert "node w1" in laptop.run("shoal service logs shop_web")
+    assert "node w1" in laptop.run("shoal stack logs --grep first shop 2>&1 >/dev/null")

@@ -44,14 +44,14 @@ class Output:
         self.said = said
         self.asked: list[tuple[str, LogOptions]] = []
 
-    async def __call__(self, task: Task, options: LogOptions) -> AsyncIterator[LogLine]:
+    async def __call__(self, task: Task, options: LogOptions) -> AsyncIterator[list[LogLine]]:
         self.asked.append((task.id, options))
         pieces = self.said[task.id]
         for number in range(len(pieces)):
             text = pieces.pop(0)
             if text is None:
                 raise Unavailable(f"node {task.node_id} is down")
-            yield LogLine(stream="stdout", at_ns=1000 + number, data=text.encode())
+            yield [LogLine(stream="stdout", at_ns=1000 + number, data=text.encode())]
 
 
 WARNING = (

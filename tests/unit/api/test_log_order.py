@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from shoal.api.log_order import merge_by_time, resume_after
+from shoal.api.log_order import Batch, SourceOrder, merge_by_time, resume_after
 from shoal.model.containers.container import LogLine, LogOptions
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
@@ -15,15 +15,19 @@ from tests.doubles.http import Api, run_api
 from tests.unit.api.test_endpoints import add_task, create
 
 
-async def _yield_all(times: tuple[int, ...]) -> AsyncIterator[int]:
-    for time in times:
-        yield time
+async def _in_batches(times: tuple[int, ...], size: int) -> AsyncIterator[Batch]:
+    order = SourceOrder()
+    for start in range(0, len(times), size):
+        part = times[start : start + size]
+        yield order.batch(part, [b"%d " % time for time in part])
 
 
-async def _merge(*sources: tuple[int, ...]) -> list[int]:
-    return [time async for time in merge_by_time(map(_yield_all, sources), lambda time: time)]
+async def _merge(size: int, *sources: tuple[int, ...]) -> list[int]:
+    merged = merge_by_time(_in_batches(times, size) for times in sources)
+    return [int(word) async for lines in merged for word in lines.split()]
 
 
+@pytest.mark.parametrize("size", [1, 2, 3, 9])
 @pytest.mark.parametrize(
     ("sources", "expected"),
     [
@@ -34,8 +38,8 @@ async def _merge(*sources: tuple[int, ...]) -> list[int]:
         (((10, 50, 20, 60), (15, 40, 55)), [10, 15, 40, 50, 20, 55, 60]),
     ],
 )
-def test_merge_by_time(sources: tuple[tuple[int, ...], ...], expected: list[int]) -> None:
-    assert asyncio.run(_merge(*sources)) == expected
+def test_merge_by_time(sources: tuple[tuple[int, ...], ...], expected: list[int], size: int) -> None:
+    assert asyncio.run(_merge(size, *sources)) == expected
 
 
 SECOND_NS = 1_000_000_000
@@ -66,12 +70,12 @@ class Logs:
         self._lines = lines
         self.said: asyncio.Queue[int] = asyncio.Queue()
 
-    async def __call__(self, task: Task, options: LogOptions) -> AsyncIterator[LogLine]:
+    async def __call__(self, task: Task, options: LogOptions) -> AsyncIterator[list[LogLine]]:
         chosen = [at_ns for at_ns in self._lines[task.id] if at_ns >= options.since_ns]
         for at_ns in chosen[-options.tail :] if options.tail else chosen if options.tail is None else ():
-            yield _line(at_ns)
+            yield [_line(at_ns)]
         while options.follow and task.status.state == TaskState.RUNNING:
-            yield _line(await self.said.get())
+            yield [_line(await self.said.get())]
 
 
 def test_lines_of_all_tasks_are_sorted_by_time(monkeypatch: pytest.MonkeyPatch) -> None:

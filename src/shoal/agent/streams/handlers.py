@@ -99,7 +99,7 @@ async def _read_logs(stream: Stream, call: relay.ReadLogs) -> None:
 
 
 async def _read_archived_logs(stream: Stream, call: relay.ReadArchivedLogs) -> None:
-    async for lines in stream.engine.log_archive.read(call.service_ids, call.options):
+    async for lines in stream.engine.log_archive.read(call.service_ids, call.options, call.stack):
         await stream.end.send(relay.ArchivedLines(lines=lines))
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections import defaultdict
 from http import HTTPStatus
@@ -13,12 +12,12 @@ import click
 from shoal.cli.catalogue import CONTAINER
 from shoal.cli.containers.names import full_name
 from shoal.cli.grammar import LazyGroup, command, flag
-from shoal.cli.log_output import log_query, print_raw
+from shoal.cli.log_output import log_query, print_frames, print_raw
 from shoal.cli.moments import SINCE_HELP
 from shoal.cli.screen import state_colour
 from shoal.cli.session import Column, connect, filter_query, labels_text, print_list
 from shoal.client.connection import RemoteError
-from shoal.client.streams import MULTIPLEXED, STDERR, read_frames
+from shoal.client.streams import MULTIPLEXED
 from shoal.errors import ShoalError
 from shoal.language.texts import age_text, ellipsis, shorten_id, size_text, utc_text
 from shoal.language.values import parse_int
@@ -153,7 +152,4 @@ def _print_log(name: str, given: dict[str, Any]) -> None:
         if response.header("Content-Type") != MULTIPLEXED:
             print_raw(response)
             return
-        for stream, payload in read_frames(response):
-            target = sys.stderr if stream == STDERR else sys.stdout
-            target.buffer.write(payload)
-            target.buffer.flush()
+        print_frames(response)

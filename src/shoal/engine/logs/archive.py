@@ -1,7 +1,7 @@
 """Keeps the logs of removed tasks, within limits of age and size. Blocking, except for `read`.
 
 Each file of a log becomes `SERVICE/CREATED_NS.SLOT.TASK.ROTATION`. The time of the file `SERVICE/dropped` is that of
-the newest line that was deleted.
+the newest line that was deleted. `SERVICE/owner` has the stack and the name of a service, which a rename removes.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import re
 import shutil
 import threading
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, islice
 from pathlib import Path
@@ -21,13 +21,15 @@ from typing import NamedTuple
 import structlog
 
 from shoal.core.tasks.container_config import SERVICE_ID_LABEL, TASK_NAME_LABEL
-from shoal.engine.logs.reader import decode_lines, last_lines, wanted
+from shoal.engine.logs.reader import Selection, last_lines
 from shoal.engine.logs.seeking import offset_since
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.clock import Clock
 from shoal.lib.threads import STREAM_THREADS
 from shoal.lib.units import SECOND_NS
 from shoal.model.containers.container import (
     ONE_OFF_SERVICE_LABEL,
+    SERVICE_NAME_LABEL,
     TASK_ID_LABEL,
     ArchivedLine,
     Container,
@@ -44,9 +46,9 @@ MIN_FILE_BYTES = 16 << 10
 RESERVE_BYTES = 1 << 30
 SCAN_PERIOD_NS = 3600 * SECOND_NS
 MARK_LIFE_NS = 365 * 86400 * SECOND_NS
-BATCH_LINES = 32
-READ_BYTES = 1 << 16
-_DROPPED = "dropped"
+BATCH_LINES = 128
+READ_BYTES = 1 << 18
+_DROPPED, _OWNER = "dropped", "owner"
 _NAME = re.compile(r"(\d+)\.(\d+)\.(\w+)\.(\d+)")
 
 
@@ -94,6 +96,10 @@ class LogArchive:
                         self._used_bytes += max(size_bytes, MIN_FILE_BYTES)
         except OSError as error:
             _log.warning("the log of a removed task is lost", task=task_id, reason=str(error))
+        if labels.get(NAMESPACE_LABEL) and ONE_OFF_SERVICE_LABEL not in labels:
+            # there is no folder for a service that has written nothing
+            with suppress(OSError), (self._root / service_id / _OWNER).open("x", encoding="utf-8") as owner:
+                owner.write(f"{labels[NAMESPACE_LABEL]}\n{labels.get(SERVICE_NAME_LABEL, '')}")
 
     def clear(self) -> None:
         with self._lock:
@@ -127,14 +133,26 @@ class LogArchive:
         spare_bytes = disk.free - min(RESERVE_BYTES, disk.total // 10)
         return max(0, min(self._settings().task_log_max_bytes, self._used_bytes + spare_bytes))
 
-    async def read(self, service_ids: Iterable[str], options: LogOptions) -> AsyncIterator[tuple[ArchivedLine, ...]]:
+    async def read(
+        self, service_ids: Sequence[str], options: LogOptions, stack: str = ""
+    ) -> AsyncIterator[tuple[ArchivedLine, ...]]:
         """Yield lines in batches, oldest first. `tail` applies to all archived tasks of a service together."""
-        lines = heapq.merge(
-            *(_read_folder(self._root / each, options) for each in service_ids if each.isalnum()), key=_time
-        )
-        while taken := await STREAM_THREADS.run(lambda: tuple(islice(lines, BATCH_LINES * 32))):
+        names = await STREAM_THREADS.run(self._services_of, stack) if stack else {}
+        names |= {service_id: "" for service_id in service_ids if service_id.isalnum()}
+        lines = heapq.merge(*(_read_folder(self._root / id_, name, options) for id_, name in names.items()), key=_time)
+        while taken := await STREAM_THREADS.run(lambda: tuple(islice(lines, BATCH_LINES * 8))):
             for start in range(0, len(taken), BATCH_LINES):
                 yield taken[start : start + BATCH_LINES]
+
+    def _services_of(self, stack: str) -> dict[str, str]:
+        """Return their names by their ids."""
+        names = {}
+        for owner in self._root.glob(f"*/{_OWNER}"):
+            with suppress(FileNotFoundError):
+                own_stack, _, name = owner.read_text(encoding="utf-8").partition("\n")
+                if own_stack == stack:
+                    names[owner.parent.name] = name
+        return names
 
 
 def _files_in(folder: Path) -> list[_File]:
@@ -166,15 +184,16 @@ def _time(item: ArchivedLine) -> int:
     return item.line.at_ns if item.line else item.at_ns
 
 
-def _read_folder(folder: Path, options: LogOptions) -> Iterator[ArchivedLine]:
+def _read_folder(folder: Path, service_name: str, options: LogOptions) -> Iterator[ArchivedLine]:
     if 0 < options.since_ns <= (dropped_ns := _dropped_ns(folder)):
-        yield ArchivedLine(service_id=folder.name, at_ns=dropped_ns)
+        yield ArchivedLine(service_id=folder.name, at_ns=dropped_ns, service_name=service_name)
     # a file that ended before `since` may still have later lines, if the clock was set back
     files = _files_in(folder)
     if options.tail is None:
         # a placeholder comes first, so that of thousands of files only those are open whose tasks ran at the same time
         sources = (
-            chain([ArchivedLine(service_id="", at_ns=each.created_ns)], _read_file(each, options)) for each in files
+            chain([ArchivedLine(service_id="", at_ns=each.created_ns)], _read_file(each, service_name, options))
+            for each in files
         )
         yield from (item for item in heapq.merge(*sources, key=_time) if item.line)
     elif options.tail:
@@ -182,20 +201,23 @@ def _read_folder(folder: Path, options: LogOptions) -> Iterator[ArchivedLine]:
         for file in reversed(files):
             # the kernel's time of a file lags a little behind the clock
             if len(last) < options.tail or file.ended_ns + SECOND_NS >= _time(last[0]):
-                last = sorted([*_read_file(file, options), *last], key=_time)[-options.tail :]
+                last = sorted([*_read_file(file, service_name, options), *last], key=_time)[-options.tail :]
         yield from last
 
 
-def _read_file(file: _File, options: LogOptions) -> Iterator[ArchivedLine]:
+def _read_file(file: _File, service_name: str, options: LogOptions) -> Iterator[ArchivedLine]:
     service_id = file.path.parent.name
     with suppress(FileNotFoundError):
         lines = last_lines(file.path, options, options.tail) if options.tail else _all_lines(file.path, options)
         for line in lines:
-            yield ArchivedLine(service_id=service_id, task_id=file.task_id, slot=file.slot, line=line)
+            yield ArchivedLine(
+                service_id=service_id, task_id=file.task_id, slot=file.slot, line=line, service_name=service_name
+            )
 
 
 def _all_lines(path: Path, options: LogOptions) -> Iterator[LogLine]:
     with path.open("rb") as stream:
         stream.seek(offset_since(stream.fileno(), options.since_ns))
-        while lines := stream.readlines(READ_BYTES):
-            yield from wanted(decode_lines(b"".join(lines)), options)
+        selection = Selection(options)
+        while block := stream.read(READ_BYTES) + stream.readline():
+            yield from selection.requested(selection.decode(block))

@@ -1,4 +1,4 @@
-"""Reads containers' logs: tail, since, until, and following across rotation. File access runs in threads."""
+"""Reads containers' logs: tail, since, until, a search, and following across rotation. File access runs in threads."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from typing import TypeVar
 import msgspec
 
 from shoal.engine.logs.rotated_files import NO_FILE, open_oldest, open_successor, walk_to_oldest
+from shoal.engine.logs.search import Search
 from shoal.engine.logs.seeking import end_of_later_lines, offset_since
 from shoal.lib.threads import STREAM_THREADS
 from shoal.lib.units import parse_time_ns
@@ -65,7 +66,7 @@ def _decode_line(text: bytes) -> _Entry | None:
 
 
 def wanted(lines: list[LogLine], options: LogOptions) -> list[LogLine]:
-    """Return the lines that were requested."""
+    """Return the lines of the requested streams and times."""
     if not (options.stdout and options.stderr):
         lines = [line for line in lines if (options.stdout if line.stream == "stdout" else options.stderr)]
     if options.since_ns:
@@ -75,12 +76,29 @@ def wanted(lines: list[LogLine], options: LogOptions) -> list[LogLine]:
     return lines
 
 
+class Selection:
+    """Turns the blocks of one log into the requested lines. Each block goes through both methods before the next."""
+
+    def __init__(self, options: LogOptions) -> None:
+        self._options = options
+        self._search = Search(options.search) if options.search is not None else None
+
+    def decode(self, block: bytes) -> list[LogLine]:
+        """Return at least the requested lines, and the last one."""
+        return decode_lines(block if self._search is None else self._search.worth_decoding(block))
+
+    def requested(self, lines: list[LogLine]) -> list[LogLine]:
+        lines = wanted(lines, self._options)
+        return lines if self._search is None else self._search.select(lines)
+
+
 class _Cursor:
     """A position in the files of a log. The current file is `path`, older ones are `path.1`, `path.2`…"""
 
     def __init__(self, path: Path, options: LogOptions) -> None:
         self._path = path
         self._options = options
+        self.selection = Selection(options)
         self._file = NO_FILE
         self._rest = b""
         self._in_use = threading.Lock()
@@ -125,6 +143,7 @@ class _Cursor:
 
     def go_back(self, count: int) -> bool:
         """Move back by `count` lines from the end, or fewer during a rotation; return whether the log ran out first."""
+        self.selection = Selection(self._options)
         with closing(walk_to_oldest(self._path)) as files:
             for each in files:
                 self._move_to(os.dup(each))
@@ -159,7 +178,7 @@ class _Cursor:
             if not newline:
                 self._rest += data
                 continue
-            lines = decode_lines(self._rest + whole)
+            lines = self.selection.decode(self._rest + whole)
             self._rest = rest
             if lines and 0 < self._options.until_ns < lines[-1].at_ns:
                 self._seek(end_of_later_lines(self._file, self._offset()))
@@ -172,12 +191,12 @@ def last_lines(path: Path, options: LogOptions, count: int) -> deque[LogLine]:
     """Return the last requested lines of a log. Blocking."""
     cursor = _Cursor(path, options)
     try:
-        return _read_tail(cursor, options, count)
+        return _read_tail(cursor, count)
     finally:
         cursor.release()
 
 
-def _read_tail(cursor: _Cursor, options: LogOptions, count: int) -> deque[LogLine]:
+def _read_tail(cursor: _Cursor, count: int) -> deque[LogLine]:
     """Return the last `count` requested lines, and leave the cursor after them.
 
     If too few lines match the request, it looks back further, by a growing factor.
@@ -187,7 +206,7 @@ def _read_tail(cursor: _Cursor, options: LogOptions, count: int) -> deque[LogLin
         from_the_beginning = cursor.go_back(back)
         last: deque[LogLine] = deque(maxlen=count)
         while lines := cursor.read():
-            last.extend(wanted(lines, options))
+            last.extend(cursor.selection.requested(lines))
         if from_the_beginning or len(last) == count:
             return last
         back *= _BACK_FACTOR
@@ -237,13 +256,13 @@ async def read_log_batches(
     cursor, is_past_until = _Cursor(path, options), False
     try:
         if (count := options.tail) is not None:
-            last = await STREAM_THREADS.run(cursor.use, lambda: _read_tail(cursor, options, count))
+            last = await STREAM_THREADS.run(cursor.use, lambda: _read_tail(cursor, count))
             if last:
                 yield tuple(last)
         while True:
             ended = is_past_until or has_ended() or bool(options.until_ns and now_ns() > options.until_ns)
             lines = await STREAM_THREADS.run(cursor.use, cursor.read)
-            if requested := wanted(lines, options):
+            if requested := cursor.selection.requested(lines):
                 yield requested
             # earlier lines may still follow, if the clock was set back
             if lines and 0 < options.until_ns < lines[-1].at_ns:

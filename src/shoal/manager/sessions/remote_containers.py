@@ -304,11 +304,11 @@ class RemoteContainers:
         return (await self.request(node_id, FindPaths(paths=(), volumes=tuple(patterns)))).volumes
 
     async def archived_logs(
-        self, node_id: str, service_ids: tuple[str, ...], options: LogOptions
+        self, node_id: str, service_ids: tuple[str, ...], options: LogOptions, stack: str
     ) -> AsyncIterator[tuple[ArchivedLine, ...]]:
         """Yield the lines of a node's removed tasks. Raises Unavailable."""
         async with self._open_end(node_id) as end:
-            async for reply in end.replies(ReadArchivedLogs(service_ids=service_ids, options=options)):
+            async for reply in end.replies(ReadArchivedLogs(service_ids=service_ids, options=options, stack=stack)):
                 yield reply.lines
 
     async def read_blob(

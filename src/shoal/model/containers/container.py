@@ -495,17 +495,32 @@ class HistoryStep(Struct):
 
 
 class ArchivedLine(Struct):
-    """A line of a removed task. Without `line`, it says that the node has deleted lines up to `at_ns`."""
+    """A line of a removed task. Without `line`, it says that the node has deleted lines up to `at_ns`.
+
+    `service_name`: only if the service was found by its stack, since it may be gone too.
+    """
 
     service_id: str
     task_id: str = ""
     slot: int = 0
     line: LogLine | None = None
     at_ns: int = 0
+    service_name: str = ""
+
+
+class LogSearch(Struct):
+    """Selects the lines that contain a literal text, with so many lines before and after each."""
+
+    text: str
+    ignores_case: bool = False
+    context_lines: int = 0
 
 
 class LogOptions(Struct):
-    """Selects the lines of a log: `tail` None means all; times are in nanoseconds, 0 means no limit."""
+    """Selects the lines of a log: `tail` None means all; times are in nanoseconds, 0 means no limit.
+
+    With a `search`, `tail` counts the lines that it selects.
+    """
 
     stdout: bool = True
     stderr: bool = True
@@ -513,6 +528,7 @@ class LogOptions(Struct):
     since_ns: int = 0
     until_ns: int = 0
     tail: int | None = None
+    search: LogSearch | None = None
 
 
 class LogLine(Struct):
