@@ -57,7 +57,7 @@ def deploy(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
             turn = held.enter_context(turn_for(client, stack, given["timeout"], takes_over=bool(given["take_over"])))
             # only now, since they may change while this deployment waits for another
             stored, node_name = in_parallel(
-                lambda: stored_variables(stack) if turn.has_variables else None,
+                lambda: stored_variables(stack, client=client) if turn.has_variables else None,
                 lambda: client.get("/info")["Name"] if policy.undoes_failure else "",
             )
             request = request._replace(stored=stored)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from shoal.cli.session import connect
+from shoal.client.connection import Client
 from shoal.core.variables.changes import is_stack_name
 from shoal.model.variables import StoredVariables
 
@@ -13,9 +14,9 @@ def path_of(stack: str) -> str:
     return f"/shoal/stacks/{stack}/variables"
 
 
-def stored_variables(stack: str, *, with_values: bool = True) -> StoredVariables | None:
-    """Raises ShoalError."""
+def stored_variables(stack: str, *, with_values: bool = True, client: Client | None = None) -> StoredVariables | None:
+    """`client`: another thread can't look up that of the command. Raises ShoalError."""
     if not is_stack_name(stack):
         return None
-    found = connect().find(path_of(stack), {"values": with_values})
+    found = (client or connect()).find(path_of(stack), {"values": with_values})
     return None if found is None else msgspec.convert(found, StoredVariables)
