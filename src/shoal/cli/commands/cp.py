@@ -10,7 +10,9 @@ import shutil
 import sys
 import tarfile
 import tempfile
+from functools import cache, partial
 from pathlib import Path, PurePosixPath
+from typing import IO
 
 import click
 
@@ -118,9 +120,13 @@ def _download(client: Client, endpoint: str, source: str, target: str, follows_l
 def unpack(archive: tarfile.TarFile, root: Path, skipped_parts: int) -> None:
     """Unpack to `root`, and never outside it, whatever names and links the archive has."""
 
+    @cache
+    def is_inside(folder: Path) -> bool:
+        return folder.resolve().is_relative_to(root)
+
     def place(name: str) -> Path:
         path = root.joinpath(*PurePosixPath(name).parts[skipped_parts:])
-        if path != root and (path.name == ".." or not path.parent.resolve().is_relative_to(root)):
+        if path != root and (path.name == ".." or not is_inside(path.parent)):
             raise ShoalError(f"{name} would be written outside {root}, so the copy has stopped")
         return path
 
@@ -131,17 +137,30 @@ def unpack(archive: tarfile.TarFile, root: Path, skipped_parts: int) -> None:
         elif member.issym():
             path.unlink(missing_ok=True)
             path.symlink_to(member.linkname)
+            is_inside.cache_clear()
         elif member.islnk():
             path.unlink(missing_ok=True)
             shutil.copy2(place(member.linkname), path, follow_symlinks=False)
+            # that may have been a symbolic link too
+            is_inside.cache_clear()
         elif (content := archive.extractfile(member)) is not None:
-            # an earlier file stays until the new one is complete
-            with tempfile.TemporaryDirectory(dir=path.parent) as folder:
-                new = Path(folder, "new")
-                with new.open("wb") as file:
-                    shutil.copyfileobj(content, file)
-                os.utime(new, (member.mtime, member.mtime))
-                new.chmod(member.mode & 0o777)
-                new.replace(path)
+            _write_file(path, content, member)
         else:
             click.echo(f"warning: {member.name} is a device or a pipe, and is not copied", err=True)
+
+
+def _write_file(path: Path, content: IO[bytes], member: tarfile.TarInfo) -> None:
+    """An earlier file stays until the new one is complete, and a broken copy leaves no half of one."""
+    written = path.with_name(f".shoal-{os.urandom(8).hex()}") if os.path.lexists(path) else path
+    # nobody else may read it before it has its own mode
+    file = open(written, "xb", opener=partial(os.open, mode=0o600))  # noqa: SIM115
+    try:
+        with file:
+            shutil.copyfileobj(content, file)
+        os.utime(written, (member.mtime, member.mtime))
+        written.chmod(member.mode & 0o777)
+        if written is not path:
+            written.replace(path)
+    except BaseException:
+        written.unlink(missing_ok=True)
+        raise
