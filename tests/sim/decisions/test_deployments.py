@@ -257,3 +257,12 @@ def test_a_failed_lookup_keeps_the_live_digest(swarm, monkeypatch):
     assert "image busybox may be outdated" in deploy_with(unanswered, 2, "stack deploy")
     write(db=service(1, restart="always"), web=site(2))
     swarm.shoal("deploy --resolve-image changed")
+
+
+def test_a_variable_of_a_release_that_has_rolled_itself_back_is_no_loss(swarm, monkeypatch):
+    write(web=site(1) | {"environment": ["PORT=80", "FLAW"]})
+    swarm.shoal("stack deploy --resolve-image never --wait")
+    with monkeypatch.context() as shell:
+        shell.setenv("FLAW", "crash:1")
+        swarm.shoal("stack deploy --resolve-image never --wait", fails=True)
+    assert "lose" not in swarm.shoal("stack deploy --resolve-image never --wait")

@@ -111,7 +111,9 @@ def _settings(spec: ServiceSpec) -> dict[str, Any]:
         fields["Mode"] = {"Replicated": {"Replicas": int(spec.labels[STOPPED_LABEL][:MAX_DIGITS])}}
     if not HTTPS_MAINTENANCE.is_set(spec.labels):
         # a page that was switched off again leaves nothing to lose
-        fields.get("Labels", {}).pop(HTTPS_MAINTENANCE.label, None)
+        fields["Labels"] = {
+            key: text for key, text in fields.get("Labels", {}).items() if key != HTTPS_MAINTENANCE.label
+        }
     for key in ("UpdateConfig", "RollbackConfig"):
         # the API shows a 0 where a file has left a setting out, and clients send that back
         fields[key] = {name: value for name, value in fields.get(key, {}).items() if value}

@@ -25,6 +25,8 @@ from shoal.model.specs import ServiceSpec
 def live_release(view: SwarmView, stack: str) -> LiveRelease:
     heads = history.heads_of(view, stack) if history.has_services(view, stack) else []
     standing = [head for head in heads if head.state.phase not in (DeploymentPhase.UNDOING, DeploymentPhase.UNDONE)]
+    while len(standing) > 1 and _has_left_nothing(view, standing[-1]):
+        standing.pop()
     if not standing:
         return LiveRelease()
     live = history.with_specs(view, standing[-1])
@@ -44,6 +46,13 @@ def with_known_repository(view: SwarmView, stack: str, origin: ProjectOrigin) ->
 
 def _has_kept_a_release(undone: DeploymentHead) -> bool:
     return bool(kept_servers(undone.state))
+
+
+def _has_left_nothing(view: SwarmView, head: DeploymentHead) -> bool:
+    """Whether a deployment has failed, and all its services have rolled themselves back."""
+    changes = history.with_specs(view, head).changes if head.state.phase == DeploymentPhase.FAILED else {}
+    are_back = (history.is_same(history.current_spec(view, name), each.before) for name, each in changes.items())
+    return bool(changes) and all(are_back)
 
 
 def _has_gone_back(view: SwarmView, failed: StackDeployment) -> bool:

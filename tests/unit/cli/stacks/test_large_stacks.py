@@ -80,7 +80,7 @@ def test_the_status_does_not_read_all_labels_or_records_for_each_failing_service
     ("step", "words"),
     [
         ("shoal.manager.control.dry_run.obstacles.plan_fit", "stack plan -c compose.yaml --resolve-image never shop"),
-        ("shoal.manager.control.dry_run.forecast.Stage", "stack plan -c compose.yaml --resolve-image never shop"),
+        ("shoal.manager.deployments.release.StagedEntry", "stack plan -c compose.yaml --resolve-image never shop"),
         ("shoal.manager.deployments.restoring.Stage", "stack rollback --detach shop"),
         ("shoal.manager.control.payloads.plan_payload_update", "secret update backups secret"),
         ("shoal.api.findings.survey_store", "status"),
