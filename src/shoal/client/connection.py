@@ -124,6 +124,10 @@ class Client:
         """The daemon's address; of several, the one that was chosen last."""
         return self._failover.host if self._failover is not None else self._host
 
+    @property
+    def has_several_hosts(self) -> bool:
+        return self._failover is not None
+
     def close(self) -> None:
         """Close the connections; the next request opens another."""
         _close_all(self._idle)

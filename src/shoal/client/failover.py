@@ -25,7 +25,7 @@ HEAD_START_SECONDS = 2.0
 # how long the others are waited for when a daemon has answered that can't change the swarm
 BETTER_ANSWER_SECONDS = 5.0
 ANSWER_SECONDS = 30.0
-_LEADERLESS_HEADER = "X-Shoal-Leaderless"
+LEADERLESS_HEADER = "X-Shoal-Leaderless"
 _USABLE, _LEADERLESS, _NO_MANAGER, _SILENT = range(4)
 # requests that take something from the very host that gets them
 _FOR_ONE_HOST = re.compile(r"DELETE /(volumes|images|containers|plugins)/.*|POST /(\w+/prune|swarm/(leave|init|join))")
@@ -151,7 +151,7 @@ class FailoverDialer(Dialer):
             return
         if response.header("Swarm") != "active/manager":
             arrived.put(_Answer(_NO_MANAGER, host, "doesn't answer as a manager"))
-        elif response.header(_LEADERLESS_HEADER):
+        elif response.header(LEADERLESS_HEADER):
             arrived.put(_Answer(_LEADERLESS, host, "knows no leader"))
         else:
             arrived.put(_Answer(_USABLE, host))

@@ -1,4 +1,4 @@
-"""The logs of a service's tasks: as they are written, between two times, or the last lines of one that has ended."""
+"""The logs of a service's tasks, by the request of `shoal service logs`: the nodes search them, and know the times."""
 
 from __future__ import annotations
 
@@ -11,56 +11,79 @@ from typing import Any
 from shoal.client.connection import Client, Query
 from shoal.client.exchange import Response
 from shoal.client.streams import parse_details, read_frames
-from shoal.errors import ShoalError
+from shoal.errors import InvalidArgument, ShoalError
+from shoal.language.stack_labels import SEARCHED_HEADER
 from shoal.model.base import Struct
 from shoal.model.containers.container import TASK_ID_LABEL
 
+# of each task, unless a filter is set
 LINES_AT_FIRST = 200
 # the page keeps no more, so of a faster or longer log only the last are sent
 MAX_LINES = 2000
-MAX_LINE_CHARACTERS = 10_000
 LAST_LINES = 10
 BATCH_SECONDS = 0.1
-# only a write shows that the page is gone
-KEEP_ALIVE_BATCHES = 20
 NODE_DETAIL = "com.docker.swarm.node.id"
+SLOT_DETAIL = "com.docker.swarm.task.slot"
 _QUERY = {"stdout": True, "stderr": True, "timestamps": True, "details": True}
 Line = Mapping[str, Any]
 Send = Callable[[Mapping[str, Any]], Awaitable[None]]
 
 
 class LogChoice(Struct):
-    """The lines that a page wants: of a service or one of its tasks, between times in seconds since the epoch."""
+    """The lines that a page wants: by the id of a service or one of its tasks, and seconds since the epoch."""
 
-    service_id: str
-    task_id: str = ""
-    since: str = ""
-    until: str = ""
+    service: str
+    task: str = ""
+    since: int | None = None
+    until: int | None = None
+    search: str = ""
+
+
+def log_query(choice: LogChoice) -> Query:
+    """Raises InvalidArgument."""
+    if any(time is not None and time <= 0 for time in (choice.since, choice.until)):
+        raise InvalidArgument("choose times after 1970")
+    if choice.since is not None and choice.until is not None and choice.until < choice.since:
+        raise InvalidArgument("the range ends before it begins")
+    tail: int | str = MAX_LINES + 1 if choice.task or choice.since else LINES_AT_FIRST
+    if choice.until or choice.search:
+        # a tail would be taken before these filters
+        tail = "all"
+    times = {"since": choice.since, "until": choice.until, "follow": choice.until is None}
+    return {**times, "tail": tail, "removed": True, "grep": choice.search, "ignoreCase": bool(choice.search)}
 
 
 async def follow_log(client: Client, choice: LogChoice, send: Send) -> None:
-    """Send the last of the chosen lines, then new ones, until the page is gone or there will be no more."""
-    tail = "all" if choice.until else str(MAX_LINES if choice.since else LINES_AT_FIRST)
-    query: Query = {"follow": not choice.until, "tail": tail, "since": choice.since, "until": choice.until}
+    """Send the last of the chosen lines, then new ones, until there will be no more. Raises ShoalError.
+
+    `isPart`: there may be lines that were not sent.
+    """
+    query = log_query(choice)
     stream, has_terminal = await asyncio.to_thread(_open, client, choice, query)
+    # Docker can't search
+    wanted_text = "" if stream.header(SEARCHED_HEADER) else choice.search.lower()
     lines: deque[Line] = deque(maxlen=MAX_LINES)
-    lock = threading.Lock()
+    lock, count = threading.Lock(), 0
+    limit = query["tail"] if isinstance(query["tail"], int) else MAX_LINES + 1
 
     def read() -> None:
+        nonlocal count
         for line in _lines(stream, has_terminal):
-            with lock:
-                lines.append(line)
+            if wanted_text in line["text"].lower():
+                with lock:
+                    count += 1
+                    lines.append(line)
 
-    reading, idle_count = asyncio.create_task(asyncio.to_thread(read)), 0
+    reading = asyncio.create_task(asyncio.to_thread(read))
     try:
+        await send({"begins": True})
         while True:
             has_ended, _ = await asyncio.wait([reading], timeout=BATCH_SECONDS)
             with lock:
                 batch = list(lines)
                 lines.clear()
-            idle_count = 0 if batch else idle_count + 1
-            if has_ended or batch or idle_count % KEEP_ALIVE_BATCHES == 0:
-                await send({"lines": batch})
+            if batch:
+                await send({"lines": batch, "isPart": count >= limit})
             if has_ended:
                 reading.result()
                 return
@@ -80,7 +103,9 @@ def last_lines(client: Client, choice: LogChoice) -> list[Line]:
 
 def _open(client: Client, choice: LogChoice, query: Query) -> tuple[Response, bool]:
     """Return the stream of a log, and whether it is from a terminal, which has no frames."""
-    path = f"/tasks/{choice.task_id}" if choice.task_id else f"/services/{choice.service_id}"
+    if not all(char.isascii() and char.isalnum() for char in choice.service + choice.task):
+        raise InvalidArgument("an id has only letters and digits")
+    path = f"/tasks/{choice.task}" if choice.task else f"/services/{choice.service}"
     spec = client.get(path)["Spec"]
     has_terminal = bool((spec.get("TaskTemplate", spec).get("ContainerSpec") or {}).get("TTY"))
     given = {name: value for name, value in query.items() if value}
@@ -97,7 +122,7 @@ def _lines(stream: Response, has_terminal: bool) -> Iterator[Line]:
 
 
 def parse_line(number: int, payload: bytes) -> Line:
-    """Split a line into its time, its task and its text."""
+    """Split a line into its time, its task and its text. A long one comes in pieces: all but the last are `isOpen`."""
     text = payload.decode(errors="replace").rstrip("\r\n")
     at, _, rest = text.partition(" ")
     details, _, message = rest.partition(" ")
@@ -106,6 +131,8 @@ def parse_line(number: int, payload: bytes) -> Line:
         "at": at,
         "task": found.get(TASK_ID_LABEL, ""),
         "node": found.get(NODE_DETAIL, ""),
+        "slot": found.get(SLOT_DETAIL, ""),
         "stream": number,
-        "text": (message if TASK_ID_LABEL in found else rest.strip())[:MAX_LINE_CHARACTERS],
+        "text": message if TASK_ID_LABEL in found else rest.strip(),
+        "isOpen": not payload.endswith(b"\n"),
     }

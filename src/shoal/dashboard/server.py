@@ -9,7 +9,6 @@ import shlex
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, suppress
 from functools import partial
 from http import HTTPStatus
 from importlib import resources
@@ -21,9 +20,10 @@ from shoal.client.connection import Client, RemoteError, UnknownRequest
 from shoal.dashboard.actions import ACTIONS, LAB_ACTIONS, Action, fill
 from shoal.dashboard.details import service_details, service_tasks
 from shoal.dashboard.forecast import forecast, removal_forecast, stack_forecast
-from shoal.dashboard.log_stream import LogChoice, Send, follow_log, last_lines
+from shoal.dashboard.log_stream import LogChoice, last_lines
 from shoal.dashboard.security import SECURITY_HEADERS, cookie_name, is_same, refusal
 from shoal.dashboard.swarm_feed import SwarmFeed
+from shoal.dashboard.tab import serve_tab
 from shoal.dashboard.usage import service_usage
 from shoal.errors import Forbidden, InvalidArgument, ShoalError
 from shoal.lib.json_types import Json
@@ -48,8 +48,6 @@ PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
 # each open log, and each request that waits for a node, takes one
 MAX_THREADS = 64
 _SERVICE = "/data/services/{id:[0-9a-z]+}"
-# keeps proxies and browsers from closing a silent stream
-KEEP_ALIVE_SECONDS = 15.0
 
 
 class DashboardSettings(Struct):
@@ -70,13 +68,13 @@ class Dashboard:
 
     Args:
         settings: how it was started.
-        clients: connections to the swarm's managers.
+        client, connect: see `SwarmFeed`.
     """
 
-    def __init__(self, settings: DashboardSettings, clients: Sequence[Client]) -> None:
+    def __init__(self, settings: DashboardSettings, client: Client, connect: Callable[[], Client]) -> None:
         self._settings = settings
         self._session = secrets.token_urlsafe(32)
-        self.feed = SwarmFeed(clients)
+        self.feed = SwarmFeed(client, connect)
         self._actions = ACTIONS | (LAB_ACTIONS if settings.in_lab else {})
 
     def application(self) -> web.Application:
@@ -87,13 +85,12 @@ class Dashboard:
                 web.get("/", self._page),
                 web.get("/page/{name}", self._asset),
                 web.get("/data/swarm", self._swarm),
-                web.get("/data/changes", self._changes),
+                web.get("/data/stream", self._stream),
                 web.get("/data/{name}", self._passed_on),
                 web.get(_SERVICE, self._service),
                 web.get(f"{_SERVICE}/tasks", self._tasks),
                 web.get(f"{_SERVICE}/runs", self._runs),
                 web.get(f"{_SERVICE}/usage", self._usage),
-                web.get(f"{_SERVICE}/logs", self._logs),
                 web.get(f"{_SERVICE}/last-lines", self._last_lines),
                 web.post("/plans/{action}", self._plan),
                 web.post("/commands/{action}", self._command),
@@ -157,62 +154,46 @@ class Dashboard:
         response.enable_compression()
         return response
 
-    async def _changes(self, request: web.Request) -> web.StreamResponse:
-        page = self.feed.open_page()
-        try:
-            async with _event_stream(request) as (response, send):
-                while not page.overflowed:
-                    try:
-                        async with asyncio.timeout(KEEP_ALIVE_SECONDS):
-                            change = await page.changes.get()
-                    except TimeoutError:
-                        change = {}
-                    await send(change)
-                await send({"reload": True})
-        finally:
-            self.feed.close_page(page)
-        return response
+    async def _stream(self, request: web.Request) -> web.StreamResponse:
+        socket = web.WebSocketResponse()
+        await socket.prepare(request)
+        await serve_tab(self.feed, socket)
+        return socket
 
     async def _passed_on(self, request: web.Request) -> web.Response:
         if request.match_info["name"] not in PASSED_ON:
             raise web.HTTPNotFound
         path, names = PASSED_ON[request.match_info["name"]]
         query = {name: tuple(request.query.getall(name)) for name in names if name in request.query}
-        return await _respond(lambda: self.feed.client.get(path, query))
+        return await self._respond(lambda client: client.get(path, query))
 
     async def _service(self, request: web.Request) -> web.Response:
-        hides_values = "values" not in request.query
-        return await _respond(
-            lambda: service_details(self.feed.client, request.match_info["id"], hides_values=hides_values)
-        )
+        service_id, hides_values = request.match_info["id"], "values" not in request.query
+        return await self._respond(lambda client: service_details(client, service_id, hides_values=hides_values))
 
     async def _tasks(self, request: web.Request) -> web.Response:
-        return await _respond(lambda: service_tasks(self.feed.client, request.match_info["id"]))
+        return await self._respond(lambda client: service_tasks(client, request.match_info["id"]))
 
     async def _runs(self, request: web.Request) -> web.Response:
-        return await _respond(lambda: self.feed.client.get(f"/shoal/services/{request.match_info['id']}/runs"))
+        return await self._respond(lambda client: client.get(f"/shoal/services/{request.match_info['id']}/runs"))
 
     async def _usage(self, request: web.Request) -> web.Response:
         service_id = request.match_info["id"]
         running = [key for key, row in self.feed.tasks.items() if row[0] == service_id and row[3] == "running"]
-        usage = await service_usage(self.feed.client, service_id, running, request.query.get("hours"))
+        usage = await service_usage(self.feed, service_id, running, request.query.get("hours"))
         return web.json_response(usage, dumps=_compact)
 
     async def _last_lines(self, request: web.Request) -> web.Response:
-        choice = _log_choice(request)
-        return await _respond(lambda: last_lines(self.feed.client, choice))
+        choice = LogChoice(service=request.match_info["id"], task=request.query.get("task", ""))
+        return await self._respond(lambda client: last_lines(client, choice))
 
-    async def _logs(self, request: web.Request) -> web.StreamResponse:
-        choice = _log_choice(request)
-        async with _event_stream(request) as (response, send):
-            try:
-                await follow_log(self.feed.client, choice, send)
-            except ShoalError as error:
-                await send({"error": error.message})
-            else:
-                # the log of a whole service only ends with its manager, and the browser then asks again
-                await send({"end": bool(choice.task_id or choice.until)})
-        return response
+    async def _respond(self, read: Callable[[Client], object]) -> web.Response:
+        """Respond with what a blocking function reads from the manager."""
+        try:
+            return web.json_response(await self.feed.ask(read), dumps=_compact)
+        except RemoteError as error:
+            is_lacking = isinstance(error, UnknownRequest)
+            return web.json_response({"error": error.message, "isLacking": is_lacking}, status=error.http_status)
 
     # -- commands
 
@@ -235,7 +216,7 @@ class Dashboard:
         action, values, _ = await self._read_action(request)
         if not action.has_plan:
             raise InvalidArgument(f"action {request.match_info['action']} has no plan")
-        return await _respond(self._forecasting(request.match_info["action"], values))
+        return await self._respond(lambda _: self._forecasting(request.match_info["action"], values)())
 
     def _forecasting(self, action: str, values: Mapping[str, str]) -> Callable[[], Json]:
         """Return a blocking function that asks the manager. Raises InvalidArgument."""
@@ -266,25 +247,6 @@ class Dashboard:
         shown = shlex.join([program, *words])
         status = HTTPStatus.OK if code == 0 else HTTPStatus.CONFLICT
         return web.json_response({"command": shown, "output": output, "failed": code != 0}, status=status)
-
-
-async def _respond(read: Callable[[], object]) -> web.Response:
-    """Respond with what a blocking function returns."""
-    try:
-        return web.json_response(await asyncio.to_thread(read), dumps=_compact)
-    except RemoteError as error:
-        is_lacking = isinstance(error, UnknownRequest)
-        return web.json_response({"error": error.message, "isLacking": is_lacking}, status=error.http_status)
-
-
-def _log_choice(request: web.Request) -> LogChoice:
-    given = {name: request.query.get(name, "") for name in ("task", "since", "until")}
-    for name, value in given.items():
-        if value and not (value.isascii() and value.isalnum()):
-            raise InvalidArgument(f"{name}: use letters and digits")
-    return LogChoice(
-        service_id=request.match_info["id"], task_id=given["task"], since=given["since"], until=given["until"]
-    )
 
 
 async def run_command(words: Sequence[str], limit_seconds: float) -> tuple[int, str]:
@@ -329,17 +291,3 @@ def _file(name: str) -> web.Response:
     if found is None or kind is None:
         raise web.HTTPNotFound
     return web.Response(body=found.read_bytes(), content_type=kind, charset="utf-8")
-
-
-@asynccontextmanager
-async def _event_stream(request: web.Request) -> AsyncIterator[tuple[web.StreamResponse, Send]]:
-    """Begin a stream of server-sent events, which browsers resume by themselves. The handler must return it."""
-    response = web.StreamResponse(headers={"Content-Type": "text/event-stream", **SECURITY_HEADERS})
-    await response.prepare(request)
-
-    async def send(message: Mapping[str, Any]) -> None:
-        await response.write(f"data: {_compact(message)}\n\n".encode())
-
-    # the page was closed
-    with suppress(ConnectionError):
-        yield response, send

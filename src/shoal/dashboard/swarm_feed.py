@@ -1,18 +1,20 @@
 """Follows a swarm through Docker's API and passes changes on to open pages.
 
 Changes of tasks come as events, an extension of `GET /events`; a daemon without it is asked for its tasks again and
-again. If the daemon goes away, the next address is tried, so that the page survives the node that it was connected to.
+again. If the daemon goes away, hangs or loses the majority, another one of the given hosts takes over.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from typing import Any
+import time
+from collections.abc import Callable
+from typing import Any, TypeVar
 
-from shoal.client.connection import Client
+from shoal.client.connection import Client, DaemonUnreachable
 from shoal.client.exchange import Response
 from shoal.client.streams import read_objects
+from shoal.dashboard.manager_watch import find_better, knows_leader, watch
 from shoal.dashboard.swarm_state import TaskRow, is_shown, node_row, quorum, service_row, task_row, task_row_of_event
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
@@ -27,6 +29,7 @@ POLL_SECONDS = 1.0
 TASKS_WANTED = '{"desired-state":["running","ready","shutdown","complete"]}'
 # a page that reads too slowly is told to load everything again
 MAX_WAITING_CHANGES = 200
+T = TypeVar("T")
 
 
 class Page:
@@ -41,11 +44,17 @@ class SwarmFeed:
     """The current state of a swarm, for any number of pages.
 
     Args:
-        clients: connections to the swarm's managers, tried in turn.
+        client: the first connection.
+        connect: returns a new client, which chooses among the swarm's managers anew.
     """
 
-    def __init__(self, clients: Sequence[Client]) -> None:
-        self._clients = list(clients)
+    def __init__(self, client: Client, connect: Callable[[], Client]) -> None:
+        self.client = client
+        self._connect = connect
+        # ends when the present manager is given up
+        self._following: asyncio.Task[Client | None] | None = None
+        self._has_leader = True
+        self._confirmed_at_ms = 0
         self._pages: set[Page] = set()
         self._network_names: dict[str, str] = {}
         self._dirty_services: set[str] = set()
@@ -57,21 +66,37 @@ class SwarmFeed:
         self.tasks: dict[str, TaskRow] = {}
         self.error = "connecting"
 
-    @property
-    def client(self) -> Client:
-        """The connection in use."""
-        return self._clients[0]
-
     def snapshot(self) -> Json:
         """Return everything that a page shows."""
         return {
-            "error": self.error,
+            **self._freshness(),
             "host": self.client.host,
             "nodes": self.nodes,
             "services": self.services,
             "tasks": self.tasks,
             "quorum": quorum(list(self.nodes.values())),
         }
+
+    def _freshness(self) -> Json:
+        """`staleSince`: when the state was last known to be current, if it isn't now. Without an error: no leader."""
+        is_current = not self.error and self._has_leader
+        return {
+            "error": self.error,
+            "staleSince": None if is_current else self._confirmed_at_ms,
+        }
+
+    async def ask(self, read: Callable[[Client], T]) -> T:
+        """Return what a blocking function reads from the manager, unless that is given up first. Raises ShoalError."""
+        if self._following is None or self._following.done():
+            raise DaemonUnreachable(self.error)
+        reading = asyncio.create_task(asyncio.to_thread(read, self.client))
+        try:
+            await asyncio.wait([reading, self._following], return_when=asyncio.FIRST_COMPLETED)
+            if not reading.done():
+                raise DaemonUnreachable(f"the daemon at {self.client.host} doesn't answer")
+            return reading.result()
+        finally:
+            reading.cancel()
 
     def open_page(self) -> Page:
         """Begin to collect changes for a page."""
@@ -87,15 +112,43 @@ class SwarmFeed:
         """Follow the swarm until cancelled."""
         backoff = Backoff(first_seconds=0.2, max_seconds=2.0)
         while True:
+            better = None
             try:
-                await self._follow(backoff)
+                await asyncio.to_thread(knows_leader, self.client)
+                self._following = asyncio.create_task(self._follow_while_usable(backoff))
+                better = await self._following
             except (ShoalError, OSError, ValueError, KeyError) as error:
                 self.error = error.message if isinstance(error, ShoalError) else f"unexpected response: {error!r}"
             else:
-                self.error = f"the daemon at {self.client.host} went away"
-            self._publish({"error": self.error})
-            self._clients.append(self._clients.pop(0))
+                self.error = f"the daemon at {self.client.host} {'knows no leader' if better else 'went away'}"
+            self._publish(self._freshness())
+            if self.client.has_several_hosts:
+                await asyncio.to_thread(self.client.close)
+                self.client = better or self._connect()
             await asyncio.sleep(backoff.next_delay_seconds())
+
+    async def _follow_while_usable(self, backoff: Backoff) -> Client | None:
+        """Return a client of a better manager, or None if this one has gone away. Raises ShoalError."""
+        tasks: list[asyncio.Task[Client | None]] = [
+            asyncio.create_task(self._follow(backoff)),
+            asyncio.create_task(watch(self.client, self._note_leader)),
+        ]
+        if self.client.has_several_hosts:
+            tasks.append(asyncio.create_task(find_better(self._connect, lambda: not self._has_leader)))
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            return done.pop().result()
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _note_leader(self, has_leader: bool) -> None:
+        if has_leader and not self.error:
+            self._confirmed_at_ms = time.time_ns() // 1_000_000
+        if has_leader != self._has_leader:
+            self._has_leader = has_leader
+            self._publish(self._freshness())
 
     async def _follow(self, backoff: Backoff) -> None:
         """Load the state and apply changes until the daemon goes away."""
@@ -142,6 +195,7 @@ class SwarmFeed:
         self.services = {each["ID"]: service_row(each, self._network_names) for each in services}
         await self._load_tasks()
         self.error = ""
+        self._note_leader(self._has_leader)
         self._publish({"reload": True})
         return (version.get("Platform") or {}).get("Name") == "Shoal"
 

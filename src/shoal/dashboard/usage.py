@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Sequence
+from functools import partial
 from http import HTTPStatus
 
 from shoal.client.connection import Client, RemoteError
+from shoal.dashboard.swarm_feed import SwarmFeed
 from shoal.lib.json_types import Json
 from shoal.lib.supervise import gather
 from shoal.lib.units import parse_time_ns
@@ -16,16 +17,16 @@ from shoal.lib.units import parse_time_ns
 MAX_MEASURED = 20
 
 
-async def service_usage(client: Client, service_id: str, task_ids: Sequence[str], hours: str | None = None) -> Json:
+async def service_usage(feed: SwarmFeed, service_id: str, task_ids: Sequence[str], hours: str | None = None) -> Json:
     """Return what `GET /shoal/services/{id}/usage` does. `task_ids`: those that run."""
     try:
-        found: Json = await asyncio.to_thread(client.get, f"/shoal/services/{service_id}/usage", {"hours": hours})
+        found: Json = await feed.ask(lambda client: client.get(f"/shoal/services/{service_id}/usage", {"hours": hours}))
     except RemoteError as error:
         if error.http_status != HTTPStatus.NOT_FOUND:
             raise
     else:
         return found
-    measured = await gather(*(asyncio.to_thread(_measure, client, each) for each in task_ids[:MAX_MEASURED]))
+    measured = await gather(*(feed.ask(partial(_measure, task_id=each)) for each in task_ids[:MAX_MEASURED]))
     samples = [each for each in measured if each is not None]
     now = {"Time": int(time.time()), "CPU": sum(cpu for cpu, _ in samples), "Memory": sum(size for _, size in samples)}
     return {"Now": now, "Past": [], "Period": 0, "Missing": [], "Unmeasured": len(task_ids) - len(samples)}

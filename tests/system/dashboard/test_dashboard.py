@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import pytest
 from selenium.webdriver.common.keys import Keys
@@ -214,6 +216,61 @@ def test_usage_and_logs_come_from_all_nodes(lab: Lab, page: Page) -> None:
         page.find(".lines", shown)
     page.open(f"logs/{terminal}")
     page.wait(lambda: page.texts(".lines p span") == ["typed"], "the line of a terminal")
+
+
+def test_logs_are_searched_on_their_nodes_and_a_part_says_so(lab: Lab, page: Page) -> None:
+    script = "echo an early needle; seq 500; printf %030000d 7; echo; sleep 1000"
+    chatty = create(lab, "chatty", "busybox", "sh", "-c", script)
+    page.open(f"logs/{chatty}")
+    page.find(".part", "there may be earlier ones")
+    page.wait(lambda: page.texts(".lines p span")[-1] == "7".zfill(30_000), "the long line is whole")
+    page.choose("[name=task]", "chatty.1")
+    page.wait(lambda: len(page.all(".lines p span")) == 502, "the task's whole log is shown")
+    assert not page.all(".part")
+
+    lab.node("m2").docker("service", "scale", "--detach", "chatty=0")
+    page.wait(lambda: not get(lab.node("m2"), "/tasks"), "its task is removed")
+    page.choose("[name=task]", "All tasks")
+    page.fill("[name=search]", "Needle")
+    page.wait(lambda: page.texts(".lines p span") == ["an early needle"], "the line of the removed task is found")
+    page.choose("[name=time]", "Last hour")
+    page.driver.refresh()
+    page.wait(lambda: page.texts(".lines p :is(b, span)") == ["chatty.1", "an early needle"], "the filters are kept")
+
+
+@contextmanager
+def faulty(lab: Lab, fault: str) -> Iterator[None]:
+    m1 = lab.node("m1")
+    m1.freeze() if fault == "frozen" else lab.partition("m1")
+    try:
+        yield
+    finally:
+        m1.thaw() if fault == "frozen" else lab.heal()
+
+
+@pytest.mark.parametrize("fault", ["frozen", "cut off"])
+def test_another_host_takes_over_from_one_that_hangs_or_is_cut_off(lab: Lab, page: Page, fault: str) -> None:
+    hosts = ",".join(lab.node(name).host for name in ("m1", "m2", "m3"))
+    with running_dashboard(os.environ | {"SHOAL_HOST": hosts}) as address:
+        page.driver.get(f"{address}#overview")
+        page.find(".node.ready", "m1")
+        with faulty(lab, fault):
+            page.find(".node.down", "m1")
+            page.find("[data-alert=node]", "m1")
+            assert len(page.all(".node.down")) == 1
+            page.wait(lambda: not page.find("#problem").is_displayed(), "the state is current")
+        page.find(".node.ready", "m1")
+
+
+def test_without_another_host_the_page_says_that_its_state_is_stale(lab: Lab, page: Page) -> None:
+    with running_dashboard(os.environ | {"SHOAL_HOST": lab.node("m1").host}) as address:
+        page.driver.get(f"{address}#overview")
+        for fault, reason in (("frozen", "doesn't answer"), ("cut off", "knows no leader")):
+            page.find(".node.ready", "m1")
+            with faulty(lab, fault):
+                assert "This is the state of" in page.find("#problem", reason).text
+                assert not page.all(".calm")
+            page.wait(lambda: not page.find("#problem").is_displayed(), "the state is current")
 
 
 def test_the_keyboard_is_enough(page: Page) -> None:

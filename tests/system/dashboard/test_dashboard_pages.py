@@ -372,10 +372,33 @@ def test_a_manager_that_has_only_the_api_of_docker(page: Page, answers: dict[str
     assert "can't predict this" in page.ask("restart")
 
 
-def test_a_log_that_has_ended_is_a_complete_response(page: Page) -> None:
-    """A browser drops what arrives together with a malformed end, and would say "Loading" for ever."""
-    read = "fetch(arguments[0]).then((response) => response.text()).then(arguments[1], (e) => arguments[1](`${e}`))"
-    assert page.driver.execute_async_script(read, "/data/services/web/logs?until=1").endswith('{"end":true}\n\n')
+def test_ten_tabs_with_logs_leave_room_for_a_question(page: Page) -> None:
+    driver, address = page.driver, page.driver.current_url.partition("#")[0]
+    first = driver.current_window_handle
+    for _ in range(10):
+        driver.switch_to.new_window("tab")
+        driver.get(f"{address}#service/web")
+        page.find(".lines", "No lines")
+    assert "service rm web" in page.ask("remove-service")
+    for handle in set(driver.window_handles) - {first}:
+        driver.switch_to.window(handle)
+        driver.close()
+    driver.switch_to.window(first)
+
+
+def test_a_range_of_times_outlasts_a_reload_and_must_make_sense(page: Page) -> None:
+    enter = "arguments[0].value = arguments[1]; arguments[0].dispatchEvent(new Event('change', {bubbles: true}))"
+    show(page, "logs/web")
+    page.choose("[name=time]", "Between")
+    for field, year, shown in (("until", 2001, "No lines."), ("since", 1960, "after 1970"), ("since", 2002, "before")):
+        page.driver.execute_script(enter, page.find(f"[name={field}]"), f"{year}-01-01T00:00")
+        page.find(".lines", shown)
+    page.fill("[name=search]", "a/b?c")
+    page.wait(lambda: page.driver.current_url.endswith("a%2Fb%3Fc"), "the address has the search")
+    page.driver.refresh()
+    page.find(".lines", "the range ends before it begins")
+    values = [page.find(f"[name={name}]").get_attribute("value") for name in ("time", "since", "search")]
+    assert [values[0], values[1][:16], values[2]] == ["range", "2002-01-01T00:00", "a/b?c"]
 
 
 def test_the_first_page_leads_to_an_application_and_what_a_role_may_do(page: Page, answers: dict[str, Any]) -> None:

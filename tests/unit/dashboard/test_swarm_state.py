@@ -131,4 +131,5 @@ def test_a_line_of_a_log() -> None:
     payload = b"2026-01-02T03:04:05.6Z com.docker.swarm.node.id=n,com.docker.swarm.task.id=t two  words <b>\n"
     assert parse_line(2, payload) == {
         "at": "2026-01-02T03:04:05.6Z", "task": "t", "node": "n", "stream": 2, "text": "two  words <b>",
+        "slot": "", "isOpen": False,
     }  # fmt: skip

@@ -8,13 +8,14 @@ import secrets
 import socket
 import sys
 import webbrowser
+from functools import partial
 
 import click
 
-from shoal.cli.daemon_address import LAB_VARIABLE
+from shoal.cli.daemon_address import LAB_VARIABLE, chosen_host, chosen_tls
 from shoal.cli.grammar import command, flag
-from shoal.cli.session import connect
 from shoal.client.connection import Client
+from shoal.client.dialing import split_hosts
 from shoal.dashboard.server import Dashboard, DashboardSettings
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.values import parse_uint
@@ -29,11 +30,14 @@ MANAGER = "manager"
 @flag("--no-browser", text="Don't open a browser")
 def dashboard(port: int | None, read_only: bool | None, no_browser: bool | None) -> None:
     """Serve the page until interrupted."""
+    given = click.get_current_context().find_root().params
+    lab = os.environ.get(LAB_VARIABLE, "") if sys.platform == "linux" else ""
+    hosts = dict.fromkeys((*split_hosts(chosen_host(given)), *_managers_of(lab)))
+    connect = partial(Client, ",".join(hosts), tls=chosen_tls(given))
     client = connect()
     client.get("/_ping")
     listener = _listen(port or 0)
     port = listener.getsockname()[1]
-    lab = os.environ.get(LAB_VARIABLE, "") if sys.platform == "linux" else ""
     settings = DashboardSettings(
         port=port,
         token=secrets.token_urlsafe(24),
@@ -41,7 +45,7 @@ def dashboard(port: int | None, read_only: bool | None, no_browser: bool | None)
         in_lab=bool(lab) and _may_inject_faults(lab),
         tls_flags=_tls_flags(),
     )
-    served = Dashboard(settings, [client, *_other_managers(lab, client)])
+    served = Dashboard(settings, client, connect)
     address = f"http://{LOOPBACK}:{port}/?token={settings.token}"
     click.echo(f"The dashboard is at {address}\nPress Ctrl-C to end it.")
     asyncio.run(_serve(served, listener, "" if no_browser else address))
@@ -85,8 +89,8 @@ def _may_inject_faults(lab: str) -> bool:
     return not was_made_with_sudo(lab)
 
 
-def _other_managers(lab: str, client: Client) -> list[Client]:
-    """Return connections to a lab's other managers, so that the page survives the node it was opened for."""
+def _managers_of(lab: str) -> list[str]:
+    """Return the addresses of a lab's managers, so that the page survives the node it was opened for."""
     if not lab:
         return []
     # labs need Linux, and the page doesn't
@@ -96,4 +100,4 @@ def _other_managers(lab: str, client: Client) -> list[Client]:
         nodes = Lab(lab).nodes
     except ShoalError:
         return []
-    return [Client(node.host) for node in nodes if node.role == MANAGER and node.host != client.host]
+    return [node.host for node in nodes if node.role == MANAGER]

@@ -5,7 +5,7 @@ import { make } from "./elements.js";
 import { failedTasks, failure } from "./failures.js";
 import { plainText } from "./logs.js";
 import { address, loaded, moment, note, withCode } from "./parts.js";
-import { idOf, loadAlerts, swarm } from "./swarm.js";
+import { idOf, loadAlerts, staleness, swarm } from "./swarm.js";
 import { text, word } from "./texts.js";
 
 // each of these asks a node for a log
@@ -81,7 +81,7 @@ export function attention({ hasRisks = true } = {}) {
   const status = loadAlerts();
   const shown = showsAll ? alerts : alerts.slice(0, ALERTS_SHOWN);
   // what was true before the connection was lost is no reason for calm
-  const isCalm = !alerts.length && status.data && !status.data.Unknown?.length && !status.error && !swarm.error;
+  const isCalm = !alerts.length && status.data && !status.data.Unknown?.length && !status.error && !staleness();
   return make("section", { id: "attention", class: isCalm ? "calm" : null },
     make("h2", {}, isCalm ? text("allWell") : text("attention"), alerts.length > 0 && make("span", { class: "count" }, alerts.length)),
     make("ul", { class: "alerts" }, shown.map((alert) => entry(alert, explained.includes(alert)))),

@@ -18,7 +18,7 @@ export function keptTasks(serviceId) {
 export const failedTasks = (serviceId) => keptTasks(serviceId).filter(hasFailed);
 
 export function failure(task, showsLines = true) {
-  const lines = (found) => (found.length ? make("pre", { tabindex: 0 }, found.map((line) => plainText(line.text)).join("\n")) : note(text("noOutput")));
+  const lines = (found) => (found.length ? make("pre", { tabindex: 0 }, found.map((line) => plainText(line.text) + (line.isOpen ? "" : "\n")).join("")) : note(text("noOutput")));
   const hasRun = task.state === "failed";
   return make("div", { class: "failure", key: task.id },
     make("p", { class: "about" }, make("b", {}, task.name), badge("bad", task.exitCode ? text("exitCode", { n: task.exitCode }) : word(task.state)),

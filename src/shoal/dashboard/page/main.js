@@ -4,9 +4,10 @@ import { allAlerts, causesAmong } from "./attention.js";
 import { draw, make } from "./elements.js";
 import { keptTasks } from "./failures.js";
 import { clearFilter } from "./filter.js";
+import { dateTime } from "./formats.js";
 import { drawWith, redraw } from "./frames.js";
 import { forgetUnasked, isIncomplete } from "./loading.js";
-import { clearLogFilters, logsPage, settleLog } from "./logs.js";
+import { logsPage, settleLog } from "./logs.js";
 import { nodePage, nodesPage } from "./nodes.js";
 import { overviewPage } from "./overview.js";
 import { heading, note } from "./parts.js";
@@ -14,7 +15,7 @@ import { routesPage } from "./routes.js";
 import { hideValues, servicePage } from "./service.js";
 import { servicesPage } from "./services.js";
 import { stackPage, stacksPage } from "./stacks.js";
-import { followSwarm, hasRole, swarm } from "./swarm.js";
+import { followSwarm, hasRole, staleness, swarm } from "./swarm.js";
 import { text, translatePage } from "./texts.js";
 import { historyPage } from "./timeline.js";
 import { volumePage, volumesPage } from "./volumes.js";
@@ -39,8 +40,11 @@ let left = null;
 
 const home = () => (swarm.inLab ? "overview" : "stacks");
 
+// without the filters of a log
+const pageAddress = () => location.hash.split("?")[0];
+
 function place() {
-  const parts = location.hash.slice(1).split("/").map((part) => { try { return decodeURIComponent(part); } catch { return part; } });
+  const parts = pageAddress().slice(1).split("/").map((part) => { try { return decodeURIComponent(part); } catch { return part; } });
   const [name, id] = parts;
   if (Object.hasOwn(DETAILS, name) && id) return { name, tab: DETAILS[name][0], words: parts.slice(1) };
   return Object.hasOwn(LISTS, name) ? { name, tab: name } : { name: home(), tab: home() };
@@ -62,15 +66,17 @@ function drawFrame({ tab }) {
   draw(document.getElementById("summary"), text("summary", { nodes: Object.keys(swarm.nodes).length, tasks: running }), swarm.readOnly && ` · ${text("readOnly")}`);
   draw(document.getElementById("announcement"), count > 0 && `${text("attention")}: ${count}`);
   const problem = document.getElementById("problem");
-  problem.hidden = !swarm.error;
-  draw(problem, swarm.error && text("gone") + swarm.error);
+  const stale = staleness();
+  problem.hidden = !stale;
+  draw(problem, stale && [stale.since > 0 && `${text("staleSince", { time: dateTime(new Date(stale.since)) })} `,
+    stale.error ? text("gone") + stale.error : text("noLeader", { host: swarm.host })]);
   document.title = count ? `(${count}) Shoal` : "Shoal";
 }
 
 function drawPage() {
   const shown = place();
   drawFrame(shown);
-  draw(main, make("div", { class: `page ${shown.name}-page`, key: location.hash }, content(shown)));
+  draw(main, make("div", { class: `page ${shown.name}-page`, key: pageAddress() }, content(shown)));
   forgetUnasked();
   main.setAttribute("aria-busy", !swarm.isLoaded || isIncomplete());
   settleLog();
@@ -87,8 +93,8 @@ function navigated(event) {
   const isBack = trail.at(-1) === location.hash;
   trail = isBack ? trail.slice(0, -1) : place().words ? [...trail, before] : [];
   left = isBack ? before : "";
+  document.getElementById("question").close("");
   clearFilter();
-  clearLogFilters();
   hideValues();
   redraw();
 }

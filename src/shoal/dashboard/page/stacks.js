@@ -10,7 +10,7 @@ import { logAddress, logLines } from "./logs.js";
 import { badge, facts, heading, link, loaded, mainLink, moment, note, section, table } from "./parts.js";
 import { removalEffects, serviceTable, tasksText } from "./services.js";
 import { serviceBadge, serviceState } from "./states.js";
-import { hasRole, loadAlerts, swarm } from "./swarm.js";
+import { hasRole, loadAlerts, staleness, swarm } from "./swarm.js";
 import { text } from "./texts.js";
 
 const RUNS_SHOWN = 5;
@@ -36,7 +36,7 @@ function concerns(alert, stack) {
 function health(stack) {
   const status = loadAlerts();
   const tones = servicesOf(stack).map((id) => serviceState(id)[0]);
-  if (swarm.error) return badge("quiet", text("healthUnknown"));
+  if (staleness()) return badge("quiet", text("healthUnknown"));
   if (tones.includes("bad")) return badge("bad", text("failing"));
   if (tones.includes("warn") || allAlerts().some((alert) => concerns(alert, stack))) return badge("warn", text("needsAttention"));
   if (tones.includes("busy")) return badge("busy", text("result-running"));

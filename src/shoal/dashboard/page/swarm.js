@@ -1,13 +1,14 @@
 // The state of the swarm as the server sends it, and its changes.
 
 import { redraw } from "./frames.js";
-import { fetchJson, load } from "./loading.js";
+import { fetchJson, load, outdateAll } from "./loading.js";
+import { connect, listen, lostSince } from "./stream.js";
 
 const RETRY_MS = 1000;
 
 // `changes` counts them
 export const swarm = {
-  nodes: {}, services: {}, tasks: {}, actions: {}, quorum: {}, error: "", readOnly: false, isLoaded: false, changes: 0,
+  nodes: {}, services: {}, tasks: {}, actions: {}, quorum: {}, error: "", staleSince: null, readOnly: false, isLoaded: false, changes: 0,
 };
 
 const groups = { service: new Map(), node: new Map() };
@@ -21,6 +22,12 @@ export const loadRoutes = () => load("/data/routes", 10, swarm.changes);
 export function hasRole(role) {
   const roles = ["view", "read", "deploy", "admin"];
   return roles.indexOf(load("/data/role", 600).data?.Role ?? "admin") >= roles.indexOf(role);
+}
+
+// Since when, and why, the state may be out of date; null if it is current.
+export function staleness() {
+  if (lostSince() !== null) return { since: Math.min(lostSince(), swarm.staleSince ?? Infinity), error: location.host };
+  return swarm.staleSince === null ? null : { since: swarm.staleSince, error: swarm.error };
 }
 
 export const nodeName = (id) => swarm.nodes[id]?.name ?? id.slice(0, 12);
@@ -61,7 +68,7 @@ function merge(change) {
     }
   }
   if (change.quorum) swarm.quorum = change.quorum;
-  if ("error" in change) swarm.error = change.error;
+  if ("error" in change) Object.assign(swarm, { error: change.error, staleSince: change.staleSince });
 }
 
 export function followSwarm() {
@@ -76,20 +83,18 @@ export function followSwarm() {
       Object.assign(swarm, state, { isLoaded: swarm.isLoaded || Object.keys(state.nodes).length > 0 });
       mine.forEach(merge);
       meanwhile = null;
+      outdateAll();
     } catch (error) {
-      swarm.error = error.message;
+      Object.assign(swarm, { error: error.message, staleSince: swarm.staleSince ?? Date.now() });
       setTimeout(loadAll, RETRY_MS);
     }
     changed();
   };
-  const source = new EventSource("/data/changes");
-  // also after the connection to the server was interrupted
-  source.onopen = loadAll;
-  source.onerror = () => { swarm.error = location.host; redraw(); };
-  source.onmessage = (event) => {
-    const change = JSON.parse(event.data);
+  listen((change) => {
     if (change.reload) loadAll();
+    else if ("log" in change) return;
     else if (meanwhile) meanwhile.push(change);
     else if (Object.keys(change).length) { merge(change); changed(); }
-  };
+  });
+  connect();
 }
