@@ -62,6 +62,7 @@ MODULES = {
         "tokens",
         "authorities",
         "distribution",
+        "dry_runs",
     ),
     "swarm": ("swarm",),
     "system": ("system",),

@@ -13,24 +13,23 @@ from shoal.model.base import Struct
 
 MAX_FIELD_CHARACTERS = 1024
 COMMAND_SECONDS = 60.0
-# the swarm goes on with a backup after its command is ended
-BACKUP_SECONDS = 3600.0
 _FIELD = re.compile(r"\{(\w+)\}")
 
 
 class Action(Struct):
     """A command with fields to fill in.
 
-    `program` is the command to show: `docker`, or `shoal` for what docker lacks. `asks`: the page asks first, as for
-    all that may stop a task. `has_plan`: it shows the manager's forecast then. `is_destructive`: it can't be undone.
+    `program` is the command to show: `docker`, or `shoal` for what docker lacks. `asks`: the page first shows its dry
+    run, as for all that may stop a task. `needs_consent`: it refuses harm without `--accept-losses`. `only_starts`: the
+    swarm goes on after it has ended. `is_destructive`: it can't be undone.
     """
 
     words: tuple[str, ...]
     program: str = "docker"
     asks: bool = False
-    has_plan: bool = False
+    needs_consent: bool = False
+    only_starts: bool = False
     is_destructive: bool = False
-    limit_seconds: float = COMMAND_SECONDS
 
     @property
     def role(self) -> str:
@@ -38,43 +37,43 @@ class Action(Struct):
         return "deploy" if self.words[0] in ("service", "stack") or self.words[:2] == ("volume", "backup") else "admin"
 
 
-def _planned(*words: str, program: str = "docker") -> Action:
-    return Action(words=("service", *words), program=program, asks=True, has_plan=True)
-
-
-def _destructive(*words: str, program: str = "docker", has_plan: bool = False) -> Action:
-    return Action(words=words, program=program, asks=True, has_plan=has_plan, is_destructive=True)
-
-
-ACTIONS: dict[str, Action] = {
-    "scale": _planned("scale", "--detach", "{service}={replicas}"),
-    "image": _planned("update", "--detach", "--image={image}", "{service}"),
-    "restart": _planned("update", "--detach", "--force", "{service}"),
-    "rollback": _planned("rollback", "--detach", "{service}"),
-    "rollback-to": _planned("rollback", "--detach", "--to={revision}", "{service}", program="shoal"),
-    "promote": _planned("promote", "--detach", "{service}", program="shoal"),
-    "run-now": Action(words=("service", "update", "--detach", "--force", "{service}"), asks=True),
-    "return-to": Action(
-        words=("stack", "rollback", "--detach", "--to={deployment}", "{stack}"),
-        program="shoal",
+def _started(*words: str, program: str = "shoal", needs_consent: bool = False, is_destructive: bool = False) -> Action:
+    return Action(
+        words=words,
+        program=program,
         asks=True,
-        has_plan=True,
-    ),
-    "remove-service": _destructive("service", "rm", "{service}", has_plan=True),
-    "remove-stack": _destructive("stack", "rm", "{stack}", has_plan=True),
+        only_starts=True,
+        needs_consent=needs_consent,
+        is_destructive=is_destructive,
+    )
+
+
+_FORCED_UPDATE = _started("service", "update", "--detach", "--force", "{service}", program="docker")
+ACTIONS: dict[str, Action] = {
+    "scale": _started("service", "scale", "--detach", "{service}={replicas}", program="docker"),
+    "image": _started("service", "update", "--detach", "--image={image}", "{service}", program="docker"),
+    "restart": _FORCED_UPDATE,
+    "run-now": _FORCED_UPDATE,
+    "rollback": _started("service", "rollback", "--detach", "{service}", program="docker", needs_consent=True),
+    "rollback-to": _started("service", "rollback", "--detach", "--to={revision}", "{service}", needs_consent=True),
+    "promote": _started("service", "promote", "--detach", "{service}"),
+    "return-to": _started("stack", "rollback", "--detach", "--to={deployment}", "{stack}", needs_consent=True),
+    "remove-service": Action(words=("service", "rm", "{service}"), asks=True, needs_consent=True, is_destructive=True),
+    "remove-stack": Action(words=("stack", "rm", "{stack}"), asks=True, needs_consent=True, is_destructive=True),
     "activate": Action(words=("node", "update", "--availability=active", "{node}")),
     "pause": Action(words=("node", "update", "--availability=pause", "{node}")),
-    "drain": Action(words=("node", "update", "--availability=drain", "{node}"), asks=True),
+    "drain": _started("node", "drain", "{node}"),
     "promote-node": Action(words=("node", "promote", "{node}")),
     "demote-node": Action(words=("node", "demote", "{node}"), asks=True),
-    "remove-node": _destructive("node", "rm", "--force", "{node}"),
-    "move": Action(
-        words=("volume", "move", "--detach", "--from={source}", "{volume}", "{node}"), program="shoal", asks=True
-    ),
+    "remove-node": Action(words=("node", "rm", "--force", "{node}"), asks=True, is_destructive=True),
+    "move": _started("volume", "move", "--detach", "--from={source}", "{volume}", "{node}"),
     "cancel-move": Action(words=("volume", "cancel", "{volume}"), program="shoal"),
-    "back-up": Action(words=("volume", "backup", "{volume}"), program="shoal", asks=True, limit_seconds=BACKUP_SECONDS),
-    "restore": _destructive("volume", "restore", "--detach", "--snapshot={snapshot}", "{volume}", program="shoal"),
-    "renew": Action(words=("route", "renew", "{host}"), program="shoal"),
+    "back-up": _started("volume", "backup", "--detach", "{volume}"),
+    "restore": _started(
+        "volume", "restore", "--detach", "--node={node}", "--snapshot={snapshot}", "{volume}", is_destructive=True
+    ),
+    "renew": Action(words=("route", "renew", "{host}"), program="shoal", only_starts=True),
+    "accept": Action(words=("finding", "accept", "{kind}", "{subject}"), program="shoal"),
 }
 # the faults of a lab, in which nothing is lost for good
 LAB_ACTIONS: dict[str, Action] = {

@@ -9,17 +9,16 @@ import shlex
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from http import HTTPStatus
 from importlib import resources
 from typing import Any
+from urllib.parse import quote
 
 from aiohttp import web
 
 from shoal.client.connection import Client, RemoteError, UnknownRequest
-from shoal.dashboard.actions import ACTIONS, LAB_ACTIONS, Action, fill
+from shoal.dashboard.actions import ACTIONS, COMMAND_SECONDS, LAB_ACTIONS, Action, fill
 from shoal.dashboard.details import service_details, service_tasks
-from shoal.dashboard.forecast import forecast, removal_forecast, stack_forecast
 from shoal.dashboard.log_stream import LogChoice, last_lines
 from shoal.dashboard.security import SECURITY_HEADERS, cookie_name, is_same, refusal
 from shoal.dashboard.swarm_feed import SwarmFeed
@@ -31,7 +30,7 @@ from shoal.model.base import Struct
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
-# what the page reads of the API as it is, with the parameters that it may give
+# what the page reads of the API as it is, with the parameters that it may give; `name` goes into the path
 PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "status": ("/shoal/status", ()),
     "applications": ("/shoal/applications", ()),
@@ -40,6 +39,10 @@ PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "audit": ("/shoal/audit", ("last",)),
     "routes": ("/shoal/routes", ()),
     "volumes": ("/shoal/volumes", ()),
+    "moves": ("/shoal/moves", ()),
+    "targets": ("/shoal/volumes/{name}/targets", ()),
+    "drain": ("/shoal/nodes/{name}/drain", ()),
+    "deployments": ("/shoal/stacks/{name}/deployments", ()),
     "backups": ("/shoal/backups", ()),
     "snapshots": ("/shoal/snapshots", ("volume",)),
     "links": ("/shoal/nodes/links", ("node",)),
@@ -47,6 +50,7 @@ PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
 }
 # each open log, and each request that waits for a node, takes one
 MAX_THREADS = 64
+ACCEPT_FLAG = "--accept-losses"
 _SERVICE = "/data/services/{id:[0-9a-z]+}"
 
 
@@ -164,6 +168,7 @@ class Dashboard:
         if request.match_info["name"] not in PASSED_ON:
             raise web.HTTPNotFound
         path, names = PASSED_ON[request.match_info["name"]]
+        path = path.format(name=quote(request.query.get("name", ""), safe=""))
         query = {name: tuple(request.query.getall(name)) for name in names if name in request.query}
         return await self._respond(lambda client: client.get(path, query))
 
@@ -213,40 +218,31 @@ class Dashboard:
         return action, values, fill(action, values)
 
     async def _plan(self, request: web.Request) -> web.Response:
-        action, values, _ = await self._read_action(request)
-        if not action.has_plan:
-            raise InvalidArgument(f"action {request.match_info['action']} has no plan")
-        return await self._respond(lambda _: self._forecasting(request.match_info["action"], values)())
+        action, _, words = await self._read_action(request)
+        if not action.asks:
+            raise InvalidArgument(f"action {request.match_info['action']} has no dry run")
+        return web.json_response(await self._dry_run(action, words))
 
-    def _forecasting(self, action: str, values: Mapping[str, str]) -> Callable[[], Json]:
-        """Return a blocking function that asks the manager. Raises InvalidArgument."""
-        client, services = self.feed.client, self.feed.services
-        if action == "return-to":
-            return partial(stack_forecast, client, values["stack"], values["deployment"])
-        if action == "remove-stack":
-            return partial(
-                removal_forecast, client, [key for key in services if services[key]["stack"] == values["stack"]]
-            )
-        service_id = next((key for key in services if services[key]["name"] == values["service"]), None)
-        if service_id is None:
-            raise InvalidArgument(f"service {values['service']} not found")
-        if action == "remove-service":
-            return partial(removal_forecast, client, [service_id])
-        return partial(forecast, client, action, service_id, values)
+    async def _dry_run(self, action: Action, words: Sequence[str]) -> Json:
+        """Return what a command says that it would do. With the flag, it warns of each loss instead of refusing."""
+        code, output = await self._run([*words, "--dry-run", *[ACCEPT_FLAG] * action.needs_consent])
+        lines = output.splitlines()
+        losses = [line for line in lines if line.startswith("warning: ")] if action.needs_consent else []
+        return {"lines": lines, "losses": losses, "failed": code != 0}
 
     async def _command(self, request: web.Request) -> web.Response:
         action, values, words = await self._read_action(request)
         program = action.program
-        if action.has_plan and values.get("accepted"):
-            plan = await asyncio.to_thread(self._forecasting(request.match_info["action"], values))
-            # the command refuses any other losses than those that the page has shown
-            if "\n".join(plan["losses"]) == values["accepted"]:
-                program, words = "shoal", [*words, "--accept-losses"]
-        flags = ["--host", self.feed.client.host, *self._settings.tls_flags]
-        code, output = await run_command([*flags, *words], action.limit_seconds)
+        # the command refuses any other losses than those that the page has shown
+        if values.get("accepted") and values["accepted"] == "\n".join((await self._dry_run(action, words))["losses"]):
+            program, words = "shoal", [*words, ACCEPT_FLAG]
+        code, output = await self._run(words)
         shown = shlex.join([program, *words])
         status = HTTPStatus.OK if code == 0 else HTTPStatus.CONFLICT
         return web.json_response({"command": shown, "output": output, "failed": code != 0}, status=status)
+
+    async def _run(self, words: Sequence[str]) -> tuple[int, str]:
+        return await run_command(["--host", self.feed.client.host, *self._settings.tls_flags, *words], COMMAND_SECONDS)
 
 
 async def run_command(words: Sequence[str], limit_seconds: float) -> tuple[int, str]:
@@ -266,7 +262,7 @@ async def run_command(words: Sequence[str], limit_seconds: float) -> tuple[int, 
     except TimeoutError:
         process.kill()
         await process.wait()
-        return 1, f"no result within {limit_seconds:.0f} s"
+        return 1, f"no result within {limit_seconds:.0f} s, but the swarm may have got the request"
     return process.returncode or 0, output.decode(errors="replace").strip()
 
 
@@ -275,7 +271,7 @@ def _action_view(action: Action) -> dict[str, Any]:
         "words": [action.program, *action.words],
         "role": action.role,
         "asks": action.asks,
-        "hasPlan": action.has_plan,
+        "onlyStarts": action.only_starts,
         "isDestructive": action.is_destructive,
     }
 

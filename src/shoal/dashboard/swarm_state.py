@@ -48,6 +48,7 @@ def service_row(service: Json, network_names: Mapping[str, str]) -> Json:
     replicas = {"Replicated": "Replicas", "ReplicatedJob": "TotalCompletions"}.get(mode)
     networks = [each.get("Target", "") for each in template.get("Networks") or ()]
     mounts = template.get("ContainerSpec", {}).get("Mounts") or ()
+    is_scheduled = has_schedule(spec.get("Labels") or {})
     return {
         "name": spec["Name"],
         "version": service.get("Version", {}).get("Index", 0),
@@ -59,7 +60,9 @@ def service_row(service: Json, network_names: Mapping[str, str]) -> Json:
         "networks": [network_names.get(each, each) for each in networks],
         "volumes": [each["Source"] for each in mounts if each.get("Type") == "volume" and each.get("Source")],
         "autoscale": AUTOSCALE.of(spec.get("Labels") or {}),
-        "hasRuns": mode.endswith("Job") or has_schedule(spec.get("Labels") or {}),
+        "hasRuns": mode.endswith("Job") or is_scheduled,
+        # a schedule may also just restart a server
+        "hasScheduledRuns": is_scheduled and (template.get("RestartPolicy") or {}).get("Condition", "any") != "any",
         "update": update.get("State", ""),
         "updateMessage": update.get("Message", ""),
         "canRollBack": "PreviousSpec" in service,

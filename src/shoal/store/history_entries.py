@@ -9,9 +9,9 @@ import msgspec
 
 from shoal.core.history.absences import incident_of_absence
 from shoal.core.history.records import ABSENCES, INCIDENTS, REQUEST_INCIDENTS
-from shoal.core.orchestrate.comparison import is_same_release
+from shoal.core.orchestrate.comparison import is_same_release, is_same_spec
 from shoal.core.services.defaults import is_replicated, wanted_replicas
-from shoal.core.services.scheduled_runs import has_scheduled_runs
+from shoal.core.services.scheduled_runs import for_next_run, has_scheduled_runs
 from shoal.core.services.stack import stack_of
 from shoal.core.settings.service import ONE_OFF
 from shoal.core.status.failed_tasks import cause_of
@@ -103,6 +103,12 @@ def _is_run(service: Service, view: View) -> bool:
     return revision is not None and revision.origin is not None
 
 
+def _is_run_by_hand(old: Service, new: Service) -> bool:
+    """Whether a write only starts a run of a scheduled job, for which it may have to give it replicas."""
+    is_forced = new.spec.task_template.force_update > old.spec.task_template.force_update
+    return is_forced and has_scheduled_runs(new.spec) and is_same_spec(old.spec, for_next_run(old.spec, new.spec))
+
+
 def _of_service(old: Service | None, new: Service, view: View) -> Iterable[tuple[str, dict[str, str]]]:
     container, status = new.spec.task_template.container_spec, new.update_status
     revision = {"revision": str(new.spec_version), "image": container.image.partition("@")[0] if container else ""}
@@ -110,6 +116,9 @@ def _of_service(old: Service | None, new: Service, view: View) -> Iterable[tuple
         yield "created", revision
         return
     if new.handles_due_time(old):
+        return
+    if _is_run_by_hand(old, new):
+        yield "run-started", {}
         return
     is_scaled = is_replicated(new.spec) and wanted_replicas(old) != wanted_replicas(new)
     if old.spec_version != new.spec_version:

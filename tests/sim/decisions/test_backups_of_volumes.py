@@ -97,7 +97,9 @@ def test_a_volume_keeps_its_backups_through_labels_renames_and_a_move(swarm):
     swarm.pass_seconds(30)
     assert protection(swarm, "uploads") == (True, True, "")
     deploy(swarm, again=service("uploads"))
-    assert "none has succeeded" not in swarm.shoal("status", fails=None).partition("shop_again")[2].partition("\n")[0]
+    assert (
+        "no backup has succeeded" not in swarm.shoal("status", fails=None).partition("shop_again")[2].partition("\n")[0]
+    )
 
 
 def test_the_labels_of_any_service_count(swarm, saves):

@@ -5,7 +5,6 @@ import base64
 import pytest
 
 from shoal.client.connection import Client
-from shoal.dashboard.forecast import stack_forecast
 from tests.sim.effects.shop import SCENARIOS, Shop
 from tests.sim.effects.witness import facts_of
 from tests.sim.losses.team import is_quiet, write
@@ -195,9 +194,10 @@ def test_an_update_through_the_api_warns_if_it_brings_withdrawn_data_back(shop, 
     assert "secret shop_payment_key again" in " ".join(answer["Warnings"])
 
 
-def test_the_dashboard_shows_the_effects_of_a_rollback(shop):
+def test_the_dry_run_that_the_dashboard_shows_warns_of_a_rollback(shop):
     write(shop.ann, {"key": "hunter-2"})
     shop.deploy(shop.ann)
     before = facts_of(shop.swarm)
-    assert "loses the live value of secret shop_payment_key" in stack_forecast(Client(), "shop", "1")["warnings"][-1]
+    said = shop.swarm.shoal("stack rollback --detach --to=1 shop --dry-run --accept-losses")
+    assert "\nwarning: production loses the live value of secret shop_payment_key" in said
     assert facts_of(shop.swarm) == before

@@ -160,6 +160,22 @@ def test_move(swarm, reader):
     assert swarm.places("db") != [host]
 
 
+@pytest.mark.parametrize("way_out", ["shoal volume", "finding accept"])
+@pytest.mark.parametrize(("command", "step"), [("move", "_check_target"), ("restore", "_fetch_snapshot")])
+def test_a_move_or_restore_that_nobody_waits_for(swarm, reader, command, step, way_out):
+    host = swarm.database(is_backed_up=True)
+    target = other_worker(swarm, host).name if command == "move" else ""
+    with mock.patch.object(Daemon, step, side_effect=Conflict("no space")):
+        swarm.shoal(f"volume {command} --detach data {target}")
+        reader.finds("failed-transfer", "no space")
+    swarm.pass_seconds(5)
+    swarm.shoal("status", fails=True)
+    reader.follow(way_out)
+    swarm.pass_seconds(20)
+    swarm.shoal("status")
+    swarm.has_rows()
+
+
 def test_backup(swarm, reader):
     swarm.database("--backup-repository backups")
     with mock.patch.object(Daemon, "_save_snapshots", side_effect=Conflict("no space")):

@@ -85,9 +85,9 @@ class Page:
         self.succeeded(command)
 
     def succeeded(self, command: str) -> None:
-        """Wait until a command is reported as done, and close the report."""
+        """Wait until a command is reported as done or started, and close the report."""
         outcome = self.find(".outcome:not(.running)", command)
-        assert outcome.text.startswith("Done"), outcome.text
+        assert outcome.text.startswith(("Done", "Started")), outcome.text
         self.click(".outcome .close")
 
     def all(self, selector: str) -> list[WebElement]:

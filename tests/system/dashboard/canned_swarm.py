@@ -61,6 +61,7 @@ def canned_swarm(path: Path, answers: dict[str, Any]) -> Iterator[str]:
             target = urlsplit(self.path)
             name = target.path[target.path.index("/", 1) :] if target.path.startswith("/v1.") else target.path
             known = {f"/{kind}/{each['ID']}": each for kind in ("services", "tasks") for each in answers[f"/{kind}"]}
+            known |= {f"/nodes/{each['ID']}": each for each in answers["/nodes"]}
             found = ({"/_ping": "OK", "/version": {}, "/networks": []} | known | answers).get(name)
             if chosen := json.loads(parse_qs(target.query).get("filters", ["{}"])[0]).get("service"):
                 found = [each for each in found if each["ServiceID"] in chosen]

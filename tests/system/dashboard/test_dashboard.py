@@ -122,7 +122,7 @@ def test_actions_say_what_they_will_do_and_run_the_command_that_they_show(lab: L
     asked = page.ask("scale", "1")
     assert "deploy.replicas: 4 → 1" in asked
     assert "docker service scale --detach web=1" in asked
-    (stopped,) = [line for line in asked.splitlines() if line.startswith("Stops ")]
+    (stopped,) = [line for line in asked.splitlines() if line.startswith("Would stop ")]
     page.click("dialog button", "Cancel")
     assert spec(lab, web)["Mode"]["Replicated"]["Replicas"] == 4
     page.ask("scale", "1")
@@ -130,11 +130,11 @@ def test_actions_say_what_they_will_do_and_run_the_command_that_they_show(lab: L
     (left,) = page.wait(lambda: len(names := page.texts(".present tbody th")) == 1 and names, "one task is left")
     assert (stopped.count("web."), left in stopped) == (3, False)
 
-    assert f"Replaces {left}." in page.ask("restart")
+    assert f"Would replace {left}." in page.ask("restart")
     page.confirm()
     assert spec(lab, web)["TaskTemplate"]["ForceUpdate"] == 1
     page.find("[data-entry=completed]")
-    assert f"Replaces {left}." in page.ask("rollback")
+    assert f"Would replace {left}." in page.ask("rollback")
     page.confirm()
     assert spec(lab, web)["TaskTemplate"]["ForceUpdate"] == 0
     assert f"→ {MISSING}" in page.ask("image", MISSING)
@@ -314,7 +314,7 @@ def test_canaries_are_promoted(lab: Lab, page: Page) -> None:
     create(lab, "birds", "--replicas", "2", "--label", "shoal.update.canary=1", "busybox", "sleep", "1000")
     page.wait(lambda: len(page.all(".task.running")) == 2, "the tasks run")
     open_service(page, "birds")
-    assert "Waits for promotion after 1 of them." in page.ask("restart")
+    assert "Would wait for promotion after 1 of them." in page.ask("restart")
     page.confirm()
     page.find(".heading .badge", "awaiting promotion")
     assert page.ask("promote").count("birds.") == 1

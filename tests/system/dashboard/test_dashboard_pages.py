@@ -109,6 +109,7 @@ def of_shoal() -> dict[str, Any]:
             "Number": number,
             "CreatedAt": ago(600),
             "Outcome": outcome,
+            "WasLive": outcome == "live",
             "Commit": str(number) * 40,
             "CommitSubject": MARKUP,
         }
@@ -119,7 +120,12 @@ def of_shoal() -> dict[str, Any]:
         "/shoal/role": {"Role": "admin"},
         "/shoal/applications": [
             {"Name": "shop", "Addresses": ["https://shop.example"], "Deployments": deployments, "Data": data}
+            | {"Health": "healthy", "Live": 2}
         ],
+        "/shoal/stacks/shop/deployments": deployments,
+        "/shoal/moves": [],
+        "/shoal/volumes/data/targets": {"Move": {"n1": []}, "Restore": ["n1"]},
+        "/shoal/volumes/data/plans/restore": {"Lines": [f"Would stop {MARKUP}."]},
         "/shoal/services/done/runs": {
             "Next": ago(-3.5 * 86400),
             "Runs": [{"Outcome": "succeeded", "Began": ago(72), "Ended": ago(60), "TaskID": "t"}],
@@ -312,7 +318,8 @@ def test_nodes_volumes_routes_and_history(page: Page) -> None:
     assert re.search(r"data\s+n1\s+in use\s+41 MB\s+web", show(page, "volumes"))
     page.click("main a", "data")
     asked = page.ask("restore")
-    assert ("Stops web" in asked, "shoal volume restore --detach --snapshot=01234567 data" in asked) == (True, True)
+    assert f"Would stop {MARKUP}." in asked
+    assert "shoal volume restore --detach --node=n1 --snapshot=01234567 data" in asked
     page.click("dialog button", "Cancel")
     history = show(page, "history")
     assert history.count(MARKUP) == 2
@@ -369,7 +376,7 @@ def test_a_manager_that_has_only_the_api_of_docker(page: Page, answers: dict[str
     for address in PAGES:
         assert "Can't be loaded" not in show(page, address), address
     assert re.search(r"50\s%\s+Memory\s+7.0 MB", show(page, "service/web"))
-    assert "can't predict this" in page.ask("restart")
+    assert "doesn't have this command" in page.ask("restart")
 
 
 def test_ten_tabs_with_logs_leave_room_for_a_question(page: Page) -> None:
@@ -412,11 +419,45 @@ def test_the_first_page_leads_to_an_application_and_what_a_role_may_do(page: Pag
     assert not page.all("main img")
 
     answers["/shoal/role"] = {"Role": "view"}
-    del answers["/shoal/status"]
+    del answers["/shoal/status"], answers["/shoal/applications"]
     page.driver.refresh()
     page.wait_until_loaded()
     page.find(".heading", "health unknown")
     assert not page.all("[data-action], .lines")
+
+
+def test_going_back_closes_a_question_and_a_notice_covers_nothing(page: Page) -> None:
+    is_free = """
+        const { x, y, width, height } = arguments[0].getBoundingClientRect();
+        return arguments[0].contains(document.elementFromPoint(x + width / 2, y + height / 2));
+    """
+    show(page, "stack/shop")
+    page.ask("remove-stack")
+    page.driver.back()
+    page.wait(lambda: not page.all("dialog[open]"), "the question is closed")
+    page.resize(360, 740)
+    show(page, "stack/shop")
+    page.ask("return-to")
+    page.click("dialog .primary")
+    page.find(".outcome.failed")
+    for button in page.all("main button"):
+        page.driver.execute_script("arguments[0].focus()", button)
+        assert page.driver.execute_script(is_free, button), button.text
+
+
+def test_filters_unknown_names_and_narrow_tabs(page: Page, answers: dict[str, Any]) -> None:
+    answers["/shoal/history"][0]["By"] = "ann@laptop"
+    answers["/shoal/snapshots"] = []
+    assert "No node has such a volume" in show(page, "volume/nosuch")
+    show(page, "history")
+    page.fill("#filter", "ann@")
+    page.wait(lambda: len(page.all(".timeline li")) == 1, "the author's entry is left")
+    page.use_language("zh-CN")
+    page.resize(360, 740)
+    page.driver.refresh()
+    page.find("nav a", "节点")
+    page.use_language("en-US")
+    assert all(each.size["width"] >= 44 for each in page.all("nav a"))
 
 
 def test_one_cause_is_one_card(page: Page, answers: dict[str, Any]) -> None:

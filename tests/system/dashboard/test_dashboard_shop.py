@@ -44,7 +44,7 @@ class TestTheShop:
         wait_for(lambda: shop.order(1), "an order is taken", SETTLE_SECONDS)
         page.click("nav a", "Volumes")
         page.click(".volumes-page a", "shop_data")
-        assert "Restarts shop_db" in page.ask("back-up")
+        assert "Would pause shop_db.1" in page.ask("back-up")
         page.confirm()
         page.wait(lambda: len(page.all("[data-action=restore]")) == 2, "the new snapshot is listed")
         wait_for(lambda: shop.order(2), "an order is taken after the backup", SETTLE_SECONDS)
@@ -59,7 +59,7 @@ class TestTheShop:
         shop.find_home()
         assert shop.home.name == target.name
 
-        assert "Stops shop_db" in page.ask("restore")
+        assert "Would stop shop_db.1" in page.ask("restore")
         page.confirm()
         page.find("[data-entry=restored]")
         assert orders(shop) == [1]
@@ -107,4 +107,4 @@ class TestTheShop:
         page.wait(lambda: len(page.all("[data-graph=CPU] .mark")) == 2, "the release and its rollback are marked")
         assert page.all("[data-graph=Memory] .curve")
         # a rollback to the revision that failed would bring back its config
-        assert "Replaces shop_app.1, shop_app.2, shop_app.3." in page.ask("rollback-to")
+        assert "Would replace shop_app.1, shop_app.2, shop_app.3." in page.ask("rollback-to")

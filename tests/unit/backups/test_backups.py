@@ -207,13 +207,13 @@ def test_missed_times_are_made_up_for_once() -> None:
 
 def test_a_failure_is_retried_twice_and_reported_until_a_success() -> None:
     swarm = Scheduled()
-    assert swarm.said() == [("note", "none has succeeded yet")]
+    assert swarm.said() == [("note", "no backup has succeeded yet")]
     swarm.after(HOUR)
     for is_retried in (True, True, False):
         swarm.end("no space")
         assert [swarm.after(0), swarm.after(schedule.RETRY_NS)] == [False, is_retried]
     (trouble,) = backup_findings(swarm.view, swarm.now_ns)
-    assert trouble.text == "db.1: the last backup failed: no space; none has succeeded yet"
+    assert trouble.text == "db.1: the last backup failed: no space; no backup has succeeded yet"
     assert trouble.remedy.endswith("shoal volume backup data")
     assert [family.samples[0].value for family in backup_families(swarm.view, swarm.now_ns)] == [6300, 1]
     assert swarm.after(schedule.RETRY_NS)
@@ -231,7 +231,7 @@ def test_a_failure_is_retried_twice_and_reported_until_a_success() -> None:
 def test_without_a_schedule_nothing_is_due() -> None:
     swarm = Scheduled(labels={"backup.repository": "backups"})
     assert not swarm.after(1000 * HOUR)
-    assert swarm.said() == [("note", "none has succeeded yet")]
+    assert swarm.said() == [("note", "no backup has succeeded yet")]
     assert not list(backup_findings(DataSwarm(spec_of(labels=HOURLY)).view, 1000 * HOUR))
 
 

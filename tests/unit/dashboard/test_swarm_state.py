@@ -6,7 +6,6 @@ from importlib import resources
 import pytest
 
 from shoal.dashboard.actions import ACTIONS, fill
-from shoal.dashboard.forecast import changed_spec
 from shoal.dashboard.log_stream import parse_line
 from shoal.dashboard.security import refusal
 from shoal.dashboard.swarm_state import is_shown, quorum, service_row, task_row, task_row_of_event
@@ -102,19 +101,9 @@ def test_other_pages_are_refused(headers: dict[str, str], is_refused: bool) -> N
     assert bool(refusal(headers, 8000)) is is_refused
 
 
-def test_a_plan_is_made_for_what_the_command_would_send() -> None:
-    spec = {"Mode": {"Replicated": {"Replicas": 1}}, "TaskTemplate": {"ContainerSpec": {"Image": "web:1@sha256:a"}}}
-    assert changed_spec(spec, "scale", {"replicas": " 3"})["Mode"] == {"Replicated": {"Replicas": 3}}
-    assert changed_spec(spec, "image", {"image": "web:2"})["TaskTemplate"]["ContainerSpec"]["Image"] == "web:2"
-    assert changed_spec(spec, "restart", {})["TaskTemplate"]["ForceUpdate"] == 1
-    assert changed_spec(spec, "image", {"image": "web:1"}) == spec
-    with pytest.raises(InvalidArgument, match="replicas: invalid syntax"):
-        changed_spec(spec, "scale", {"replicas": "many"})
-
-
 def test_whatever_changes_a_service_or_its_data_asks_first() -> None:
     at_once = {name for name, action in ACTIONS.items() if not action.asks}
-    assert at_once == {"activate", "pause", "promote-node", "cancel-move", "renew"}
+    assert at_once == {"activate", "pause", "promote-node", "cancel-move", "renew", "accept"}
 
 
 def test_every_text_of_the_page_exists_in_both_languages() -> None:

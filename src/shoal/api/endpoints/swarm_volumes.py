@@ -31,12 +31,12 @@ from shoal.model.volumes.requests import (
 )
 
 
-async def _work(request: web.Request) -> DataWork:
+async def data_work(request: web.Request) -> DataWork:
     await read_view(request)
     return require_manager(request).leader.data_work
 
 
-def _name(request: web.Request) -> str:
+def volume_name(request: web.Request) -> str:
     """Return the volume's name, or a folder's path, which is percent-encoded twice to survive proxies."""
     from shoal.core.data.backups.restores import known_spelling
 
@@ -51,7 +51,7 @@ async def list_volumes(request: web.Request) -> web.Response:
     from shoal.manager.volumes.requests import survey_volumes
 
     show = listed_data_view if flag(request, "all") else listed_volume_view
-    work = await _work(request)
+    work = await data_work(request)
     volumes = await survey_volumes(work, flag(request, "all"))
     await look_at_data(work.store, require_manager(request).remote_containers.request, {each.name for each in volumes})
     kinds = VolumeKinds(work.store.view)
@@ -65,7 +65,7 @@ async def move(request: web.Request) -> web.Response:
     body = await read_body(request, MoveRequest)
     if not body.node:
         raise InvalidArgument("Node is missing: name the node that should get the volume")
-    return json_response({"ID": (await begin_move(await _work(request), _name(request), body)).id}, 202)
+    return json_response({"ID": (await begin_move(await data_work(request), volume_name(request), body)).id}, 202)
 
 
 async def restore(request: web.Request) -> web.Response:
@@ -73,7 +73,7 @@ async def restore(request: web.Request) -> web.Response:
     from shoal.manager.volumes.requests import begin_restore
 
     body = await read_body(request, RestoreVolumeRequest)
-    move, warnings = await begin_restore(await _work(request), _name(request), body)
+    move, warnings = await begin_restore(await data_work(request), volume_name(request), body)
     return json_response({"ID": move.id, "Warnings": warnings}, 202)
 
 
@@ -82,7 +82,7 @@ async def restore_path(request: web.Request) -> web.Response:
     from shoal.manager.backups.paths import restore_path
 
     body = await read_body(request, RestorePathRequest)
-    return json_response(await restore_path(await _work(request), _name(request), body))
+    return json_response(await restore_path(await data_work(request), volume_name(request), body))
 
 
 async def remove(request: web.Request) -> web.Response:
@@ -92,7 +92,9 @@ async def remove(request: web.Request) -> web.Response:
     node = request.query.get("node", "")
     if not node and not flag(request, "replaced"):
         raise InvalidArgument("node is missing: name the node that has the volume")
-    await (remove_replaced if flag(request, "replaced") else remove_volume)(await _work(request), _name(request), node)
+    await (remove_replaced if flag(request, "replaced") else remove_volume)(
+        await data_work(request), volume_name(request), node
+    )
     return empty_response(204)
 
 
@@ -101,7 +103,7 @@ async def begin_import(request: web.Request) -> web.Response:
     from shoal.core.data.backups.imports import services_with
     from shoal.manager.volumes import archives
 
-    body, work = await read_body(request, ImportRequest), await _work(request)
+    body, work = await read_body(request, ImportRequest), await data_work(request)
     begun = await archives.begin_import(work, body)
     unused = [name for name in begun.volumes if not services_with(work.store.view, name)]
     return json_response({"ID": begun.id, "Unused": unused}, 202)
@@ -123,7 +125,7 @@ async def export(request: web.Request) -> web.StreamResponse:
     from shoal.api.views.swarm_volumes import progress_view
     from shoal.manager.volumes import archives
 
-    work, name, consistency = await _work(request), _name(request), request.query.get("consistency", STOP)
+    work, name, consistency = await data_work(request), volume_name(request), request.query.get("consistency", STOP)
     if consistency not in (STOP, PAUSE, LIVE):
         raise InvalidArgument(f'--consistency "{consistency}": use {STOP}, {PAUSE} or {LIVE}')
     as_is = flag(request, "as-is")
@@ -153,7 +155,7 @@ async def list_stack_volumes(request: web.Request) -> web.Response:
     """Return the volumes that would go with a stack, and those that would stay."""
     from shoal.manager.volumes.stack_removal import find_volumes
 
-    work, containers = await _work(request), require_manager(request).remote_containers
+    work, containers = await data_work(request), require_manager(request).remote_containers
     return json_response(await find_volumes(work, containers, request.match_info["name"], actor_of(request)))
 
 
@@ -161,7 +163,7 @@ async def remove_stack_volumes(request: web.Request) -> web.Response:
     """Remove each `volume` of a stack that has no services any more, on all nodes; return what was removed."""
     from shoal.manager.volumes.stack_removal import find_volumes, remove_volumes
 
-    work, stack = await _work(request), request.match_info["name"]
+    work, stack = await data_work(request), request.match_info["name"]
     found = await find_volumes(work, require_manager(request).remote_containers, stack, actor_of(request))
     chosen = [each for each in found if each.name in request.query.getall("volume", ()) and not each.kept_because]
     await remove_volumes(work, stack, chosen)
@@ -173,7 +175,9 @@ async def accept(request: web.Request) -> web.Response:
     from shoal.manager.volumes.requests import accept_copy
 
     body = await read_body(request, AcceptRequest)
-    if await accept_copy(await _work(request), _name(request), body.node, actor_of(request), flag(request, "rebuilds")):
+    if await accept_copy(
+        await data_work(request), volume_name(request), body.node, actor_of(request), flag(request, "rebuilds")
+    ):
         return json_response({"AcceptsRebuilds": True})
     return empty_response(204)
 
@@ -182,7 +186,9 @@ async def set_replaceable(request: web.Request) -> web.Response:
     """Accept all later changes of a volume; with DELETE, guard it again."""
     from shoal.manager.volumes import requests
 
-    await requests.set_replaceable(await _work(request), _name(request), request.method == "POST", actor_of(request))
+    await requests.set_replaceable(
+        await data_work(request), volume_name(request), request.method == "POST", actor_of(request)
+    )
     return empty_response(204)
 
 
@@ -190,7 +196,7 @@ async def cancel(request: web.Request) -> web.Response:
     """End the move, restore, backup or rehearsal of a volume."""
     from shoal.manager.backups.requests import cancel_work
 
-    await cancel_work(await _work(request), _name(request))
+    await cancel_work(await data_work(request), volume_name(request))
     return empty_response(204)
 
 
@@ -198,34 +204,43 @@ async def inspect_move(request: web.Request) -> web.Response:
     """Return the state of a move."""
     from shoal.api.views.swarm_volumes import move_view
 
-    work, move_id = await _work(request), request.match_info["id"]
+    work, move_id = await data_work(request), request.match_info["id"]
     found = MOVES.get(work.store.view, move_id)
     if found is None:
         raise NotFound(f"move {move_id} not found")
     return json_response(move_view(work.store.view, found, work.progress.get(move_id)))
 
 
+async def list_moves(request: web.Request) -> web.Response:
+    """Return the moves and restores under way, and those of the last day, newest first."""
+    from shoal.api.views.swarm_volumes import move_view
+
+    work = await data_work(request)
+    moves = sorted(MOVES.all(work.store.view).values(), key=lambda each: -each.started_at_ns)
+    return json_response([move_view(work.store.view, each, work.progress.get(each.id)) for each in moves])
+
+
 async def back_up(request: web.Request) -> web.Response:
     """Begin the backups of a volume, or of `(swarm)`; return their keys, each with its number of results so far."""
     from shoal.manager.backups.requests import begin_backups
 
-    name, is_anew = _name(request), flag(request, "newRepository")
-    return json_response(await begin_backups(await _work(request), name, is_anew, actor_of(request)), 202)
+    name, is_anew = volume_name(request), flag(request, "newRepository")
+    return json_response(await begin_backups(await data_work(request), name, is_anew, actor_of(request)), 202)
 
 
 async def rehearse(request: web.Request) -> web.Response:
     """Begin to rehearse the restore of a volume; answer like `back_up`."""
     from shoal.manager.backups.requests import begin_rehearsals
 
-    name, node = _name(request), request.query.get("node", "")
-    return json_response(await begin_rehearsals(await _work(request), name, node), 202)
+    name, node = volume_name(request), request.query.get("node", "")
+    return json_response(await begin_rehearsals(await data_work(request), name, node), 202)
 
 
 async def list_backups(request: web.Request) -> web.Response:
     """Return the state of all that is backed up, by key."""
     from shoal.api.views.swarm_volumes import backup_view
 
-    work = await _work(request)
+    work = await data_work(request)
     states = BACKUPS.all(work.store.view)
     return json_response({key: backup_view(key, state, work.progress) for key, state in states.items()})
 
@@ -236,7 +251,7 @@ async def list_snapshots(request: web.Request) -> web.Response:
     from shoal.manager.volumes import requests
 
     chosen = (request.query.get(name, "") for name in ("volume", "repository", "node"))
-    work = await _work(request)
+    work = await data_work(request)
     swarm_id = saving_id(work.store.view)
     return json_response(
         [listed_snapshot_view(each, swarm_id) for each in await requests.list_snapshots(work, *chosen)]
@@ -247,7 +262,7 @@ async def drain(request: web.Request) -> web.Response:
     """Drain a node, and retry the moves of its volumes."""
     from shoal.manager.volumes import requests
 
-    await requests.drain(await _work(request), request.match_info["id"], actor_of(request))
+    await requests.drain(await data_work(request), request.match_info["id"], actor_of(request))
     return empty_response(204)
 
 
@@ -256,7 +271,7 @@ async def inspect_drain(request: web.Request) -> web.Response:
     from shoal.api.views.swarm_volumes import move_view
     from shoal.core.data.volumes.moves.outcome import data_left, tasks_left, tasks_waiting
 
-    work = await _work(request)
+    work = await data_work(request)
     view = work.store.view
     node = find_node(view, request.match_info["id"])
     moves = (each for each in MOVES.all(view).values() if each.is_for_drain and each.source_id == node.id)
@@ -290,6 +305,7 @@ ROUTES = (
     Route("POST", "/shoal/moves/{id}/pieces", upload, ADMIN, Scope.LEADER),
     Route("GET", "/shoal/stacks/{name}/volumes", list_stack_volumes, DEPLOY, Scope.LEADER),
     Route("DELETE", "/shoal/stacks/{name}/volumes", remove_stack_volumes, DEPLOY, Scope.LEADER),
+    Route("GET", "/shoal/moves", list_moves, ADMIN, Scope.LEADER),
     Route("GET", "/shoal/moves/{id}", inspect_move, ADMIN, Scope.LEADER),
     Route("GET", "/shoal/backups", list_backups, DEPLOY, Scope.LEADER),
     Route("GET", "/shoal/snapshots", list_snapshots, ADMIN, Scope.LEADER),

@@ -23,7 +23,9 @@ def deployment_view(deployment: StackDeployment) -> Json:
         for name, each in deployment.changes.items()
     }
     effects = {"Effects": deployment.effects, "UndoEffects": deployment.state.undo_effects}
-    return {**head_view(deployment), "Services": services, **effects}
+    state = deployment.state
+    outcome = {"WasLive": state.was_live, "Failure": state.failure and _failure_view(state.failure)}
+    return {**head_view(deployment), "Services": services, **effects, **outcome}
 
 
 def head_view(deployment: DeploymentHead) -> Json:

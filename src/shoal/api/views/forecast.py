@@ -19,5 +19,6 @@ def forecast_view(forecast: ServiceForecast) -> Json:
         "Canaries": forecast.canaries,
         "NewData": forecast.new_data,
         "Warnings": forecast.warnings,
+        "Effects": forecast.effects,
         "IsRun": forecast.is_run,
     }

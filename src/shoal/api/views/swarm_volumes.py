@@ -57,6 +57,8 @@ def move_view(view: View, move: Move, progress: Progress | None) -> Json:
         "Target": node_name(view.node(move.target_id), move.target_id),
         "Snapshots": move.snapshots,
         "Imported": move.is_import,
+        "StartedAt": _time(move.started_at_ns),
+        "Cancelled": move.is_cancelled,
         "Phase": str(move.phase),
         "Tidy": move.is_tidy,
         "SpareDown": is_down(view.node(move.spare_id)),

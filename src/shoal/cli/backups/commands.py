@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from shoal.cli.dry_runs import DRY_RUN, print_dry_run
 from shoal.cli.grammar import command, flag
 from shoal.cli.node_lookup import resolve
 from shoal.cli.services.sending import print_warnings
@@ -23,6 +24,7 @@ _REPOSITORY = flag("--repository", "string", "Secret that describes the reposito
 
 @command("backup", "[OPTIONS] [VOLUME...]", "Back up a volume now")
 @flag("--detach", text="Don't wait for the end", short="-d")
+@DRY_RUN
 @flag("--new-repository", text="Start anew if the repository is gone or was replaced")
 @flag("--rehearse", text="Then prove that the backup restores")
 @flag("--swarm", text="Back up the swarm's own state instead")
@@ -35,6 +37,9 @@ def back_up(names: tuple[str, ...], detach: bool | None, swarm: bool | None, **g
         raise InvalidArgument("--rehearse can't be used with --detach or --swarm: leave one out")
     client, errors = connect(), []
     for name in (SWARM,) if swarm else names:
+        if given["dry_run"]:
+            print_dry_run(client, volume_path(name, "plans/backup"))
+            continue
         awaited = client.post(volume_path(name, "backup"), query={"newRepository": bool(given["new_repository"])})
         if detach:
             click.echo(name)
@@ -129,23 +134,28 @@ def list_snapshots(name: str, format: str | None, node: str | None, repository: 
 
 @command("restore", "[OPTIONS] VOLUME", "Replace a volume with a backup, or bring one file or folder back")
 @flag("--detach", text="Don't wait for the end", short="-d")
+@DRY_RUN
 @flag("--node", "string", "Node that gets the volume (default: the one that has it)")
 @flag("--path", "string", "Bring back only this file or folder of the volume, and restart nothing")
 @_REPOSITORY
 @flag("--snapshot", "string", "Id of the snapshot (default: the newest)")
 @flag("--to", "string", "Restore into a volume of this name instead")
 @click.argument("name", metavar="VOLUME")
-def restore(name: str, detach: bool | None, path: str | None, **given: str | None) -> None:
+def restore(name: str, detach: bool | None, dry_run: bool | None, path: str | None, **given: str | None) -> None:
     """Restore a volume."""
     client = connect()
     body = {field.capitalize(): value or "" for field, value in given.items()}
     if path is not None:
-        if detach or body.pop("To"):
-            raise InvalidArgument("--path can't be used with --detach or --to: leave one out")
+        if detach or dry_run or body.pop("To"):
+            raise InvalidArgument("--path can't be used with --detach, --dry-run or --to: leave one out")
         _restore_path(client, name, {**body, "Path": path, "Node": resolve(client, body["Node"])})
         return
     body["To"] = full_name(body["To"])
-    begun = client.post(volume_path(name, "restore"), {**body, "Node": resolve(client, body["Node"])})
+    body["Node"] = resolve(client, body["Node"])
+    if dry_run:
+        print_dry_run(client, volume_path(name, "plans/restore"), {key.lower(): text for key, text in body.items()})
+        return
+    begun = client.post(volume_path(name, "restore"), body)
     print_warnings(begun)
     if detach:
         click.echo(name)

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from shoal.cli.commands.service import print_tasks
+from shoal.cli.dry_runs import DRY_RUN, print_dry_run
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.node_lookup import resolve
 from shoal.cli.screen import state_colour
@@ -144,11 +145,16 @@ def list_tasks(names: tuple[str, ...], filter: tuple[str, ...], **given: Any) ->
 
 
 @command("rm", "[OPTIONS] NODE [NODE...]", "Remove nodes from the swarm")
+@DRY_RUN
 @flag("--force", text="Remove nodes that aren't down too", short="-f")
 @click.argument("names", metavar="NODE", nargs=-1, required=True)
-def remove(names: tuple[str, ...], force: bool | None) -> None:
+def remove(names: tuple[str, ...], dry_run: bool | None, force: bool | None) -> None:
     """Remove nodes."""
     client = connect()
+    if dry_run:
+        for name in names:
+            print_dry_run(client, f"/shoal/nodes/{resolve(client, name)}/plans/remove", {"force": bool(force)})
+        return
     for_each(names, lambda name: client.delete(f"/nodes/{resolve(client, name)}", {"force": bool(force)}))
 
 
@@ -201,8 +207,14 @@ def promote(names: tuple[str, ...]) -> None:
     _set_role(names, "manager", "promoted to a manager in the swarm.", "manager")
 
 
-@command("demote", "NODE [NODE...]", "Demote managers to workers")
+@command("demote", "[OPTIONS] NODE [NODE...]", "Demote managers to workers")
+@DRY_RUN
 @click.argument("names", metavar="NODE", nargs=-1, required=True)
-def demote(names: tuple[str, ...]) -> None:
+def demote(names: tuple[str, ...], dry_run: bool | None) -> None:
     """Demote nodes, stopping at the first error."""
+    if dry_run:
+        if len(names) > 1:
+            raise InvalidArgument("--dry-run takes one node")
+        print_dry_run(connect(), f"/shoal/nodes/{resolve(connect(), names[0])}/plans/demote")
+        return
     _set_role(names, "worker", "demoted in the swarm.", "worker")

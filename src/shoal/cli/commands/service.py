@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from shoal.cli.dry_runs import DRY_RUN
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.project_names import service_argument
 from shoal.cli.screen import share_colour
@@ -58,10 +59,11 @@ service = LazyGroup(
 
 @command("rm", "SERVICE [SERVICE...]", "Remove services")
 @flag("--accept-losses", text="Say yes to what other stacks lose")
+@DRY_RUN
 @click.argument("names", metavar="SERVICE", nargs=-1, required=True)
-def remove(names: tuple[str, ...], accept_losses: bool | None) -> None:
+def remove(names: tuple[str, ...], accept_losses: bool | None, dry_run: bool | None) -> None:
     """Remove services, each after those that depend on it. Errors are reported at the end."""
-    from shoal.cli.deployments.effects.removal import check_removal, remove_in_order
+    from shoal.cli.deployments.effects.removal import check_removal, print_removal, remove_in_order
 
     client, services, errors = connect(), {}, []
     for name in names:
@@ -79,9 +81,11 @@ def remove(names: tuple[str, ...], accept_losses: bool | None) -> None:
         click.echo(name)
         return True
 
-    if services:
-        ids = [service["ID"] for service in services.values()]
-        check_removal(client, {"service": ids}, accepts_losses=bool(accept_losses))
+    ids = {"service": [service["ID"] for service in services.values()]}
+    if services and dry_run:
+        print_removal(client, ids, {"service": services}, accepts_losses=bool(accept_losses))
+    elif services:
+        check_removal(client, ids, accepts_losses=bool(accept_losses))
         remove_in_order(client, services, delete)
     fail_with(errors)
 

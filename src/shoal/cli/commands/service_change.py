@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from shoal.cli.dry_runs import DRY_RUN
 from shoal.cli.grammar import command
 from shoal.cli.project_names import service_argument
 from shoal.cli.registry_logins import read_logins
@@ -75,8 +76,9 @@ def _warn_of_skipped_steps(name: str) -> None:
 
 @command("update", "[OPTIONS] SERVICE", "Update a service")
 @UPDATE
+@DRY_RUN
 @service_argument("name")
-def update(name: str, **given: Any) -> None:
+def update(name: str, dry_run: bool | None, **given: Any) -> None:
     """Update a service and wait for it to converge."""
     client = connect()
     headers: dict[str, str] = {}
@@ -94,6 +96,17 @@ def update(name: str, **given: Any) -> None:
         others = [key for key, value in given.items() if is_given(value) and key not in ("rollback", "detach", "quiet")]
         if others:
             raise InvalidArgument(f"other flags may not be combined with --rollback: --{others[0].replace('_', '-')}")
+    if dry_run:
+        from shoal.cli.deployments.effects.service_rollback import print_rollback
+        from shoal.cli.services.forecast import print_update
+
+        if given["rollback"]:
+            # as with docker, this way of rolling back only warns
+            print_rollback(client, name, None, accepts_losses=True)
+        else:
+            print_update(client, edit(client.get(f"/services/{name}")["Spec"]))
+        return
+    if given["rollback"]:
         found = client.change(f"/services/{name}", query={"rollback": "previous"})
     else:
         found = client.change(f"/services/{name}", edit, {"registryAuthFrom": "spec"}, headers, always=True)

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from shoal.cli.dry_runs import DRY_RUN
 from shoal.cli.grammar import command, flag
 from shoal.cli.project_names import service_argument
 from shoal.cli.services.converge import wait_until_converged
@@ -46,12 +47,18 @@ def history(name: str, format: str | None) -> None:  # noqa: A002
 
 @command("promote", "[OPTIONS] SERVICE", "Promote a service's canaries: update the remaining tasks")
 @flag("--detach", text="Don't wait for the service to converge", short="-d")
+@DRY_RUN
 @flag("--quiet", text="Suppress progress output", short="-q")
 @service_argument("name")
-def promote(name: str, detach: bool | None, quiet: bool | None) -> None:
+def promote(name: str, detach: bool | None, dry_run: bool | None, quiet: bool | None) -> None:
     """Promote."""
     client = connect()
     found = client.get(f"/services/{name}")
+    if dry_run:
+        from shoal.cli.services.forecast import print_update
+
+        print_update(client, found["Spec"], is_promotion=True)
+        return
     client.post(f"/shoal/services/{found['ID']}/promote")
     click.echo(name)
     if not detach:
@@ -61,15 +68,19 @@ def promote(name: str, detach: bool | None, quiet: bool | None) -> None:
 @command("rollback", "[OPTIONS] SERVICE", "Roll a service back to a previous revision")
 @flag("--accept-losses", text="Say yes to what production loses by this rollback")
 @flag("--detach", text="Don't wait for the service to converge", short="-d")
+@DRY_RUN
 @flag("--quiet", text="Suppress progress output", short="-q")
 @flag("--to", "uint", "Revision to return to, see `history` (default: the previous one)", parse=parse_uint)
 @service_argument("name")
-def rollback(name: str, detach: bool | None, quiet: bool | None, to: int | None, accept_losses: bool | None) -> None:
+def rollback(name: str, detach: bool | None, quiet: bool | None, to: int | None, **given: bool | None) -> None:
     """Roll back."""
-    from shoal.cli.deployments.effects.service_rollback import check_rollback
+    from shoal.cli.deployments.effects.service_rollback import check_rollback, print_rollback
 
     client = connect()
-    check_rollback(client, name, to, accepts_losses=bool(accept_losses))
+    if given["dry_run"]:
+        print_rollback(client, name, to, accepts_losses=bool(given["accept_losses"]))
+        return
+    check_rollback(client, name, to, accepts_losses=bool(given["accept_losses"]))
     if to is None:
         found = client.change(f"/services/{name}", query={"rollback": "previous"})
     else:

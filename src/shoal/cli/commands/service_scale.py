@@ -7,6 +7,7 @@ from functools import partial
 
 import click
 
+from shoal.cli.dry_runs import DRY_RUN
 from shoal.cli.grammar import command, flag
 from shoal.cli.project_names import service_name
 from shoal.cli.services.converge import NotConverged, wait_until_converged
@@ -22,14 +23,21 @@ from shoal.lib.json_types import Json
 
 @command("scale", "SERVICE=REPLICAS [SERVICE=REPLICAS...]", "Scale services")
 @flag("--detach", text="Don't wait for the services to converge", short="-d")
+@DRY_RUN
 @click.argument("scales", metavar="SERVICE=REPLICAS", nargs=-1, required=True)
-def scale(scales: tuple[str, ...], detach: bool | None) -> None:
+def scale(scales: tuple[str, ...], detach: bool | None, dry_run: bool | None) -> None:
     """Scale services, then report errors."""
     try:
         wanted = [parse_scale(text) for text in scales]
     except ValueError as error:
         raise InvalidArgument(str(error)) from None
     client = connect()
+    if dry_run:
+        from shoal.cli.services.forecast import print_update
+
+        for name, count in wanted:
+            print_update(client, _scaled(name, count, client.get(f"/services/{service_name(name)}")["Spec"]))
+        return
     scaled, errors = [], []
     for name, count in _dependents_first(client, wanted):
         try:

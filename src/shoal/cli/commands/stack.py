@@ -10,12 +10,13 @@ from typing import Any
 import click
 
 from shoal.cli.commands.service import print_services, print_tasks
+from shoal.cli.dry_runs import DRY_RUN
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.project_names import stack_name
 from shoal.cli.session import Column, confirm_removal, connect, fail_with, filter_query, print_list
 from shoal.cli.stacks.objects import KINDS, found_by_stack, id_of
 from shoal.client.connection import Client, RemoteError
-from shoal.errors import ShoalError
+from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.stack_labels import NAMESPACE_LABEL
 
 _HERE = "shoal.cli.commands.stack"
@@ -94,25 +95,27 @@ def list_services(name: str | None, filter: tuple[str, ...], format: str | None,
 @command("rm", "[OPTIONS] [STACK...]", "Remove stacks")
 @flag("--accept-losses", text="Say yes to what other stacks lose")
 @flag("--detach", text="Do not wait for their tasks (default)", short="-d")
+@DRY_RUN
 @flag("--force", text="Don't ask before removing volumes, or a stack that isn't named", short="-f")
 @flag("--volumes", text="Also remove their volumes with all data, on all nodes, and their stored variables", short="-v")
 @flag("--wait", text="Wait until their tasks have gone")
 @click.argument("names", metavar="STACK", nargs=-1)
 def remove(names: tuple[str, ...], volumes: bool | None, force: bool | None, **given: bool | None) -> None:
     """Remove services, secrets, configs and networks of stacks, unless any of them can't go."""
-    from shoal.cli.deployments.effects.removal import check_removal, remove_in_order
+    from shoal.cli.deployments.effects.removal import check_removal, print_removal, remove_in_order
     from shoal.cli.services.stop_order import await_removed
     from shoal.cli.stacks.stored_variables import path_of, stored_variables
 
     client, errors = connect(), list[str]()
-    if not names:
-        # a script whose variable is empty must not remove the project
-        names = (stack_name(None),)
-        confirm_removal(f"WARNING! This will remove the stack {names[0]}.", force=bool(force))
+    names = names or (_own_stack(is_confirmed=bool(force or given["dry_run"])),)
     stacks = {name: {kind: found_by_stack(client, kind, name) for kind in KINDS} for name in names}
     # one stack may use what another has
     found = {kind: dict(sorted(pair for each in stacks.values() for pair in each[kind].items())) for kind in KINDS}
     ids = {kind: [id_of(kind, item) for item in found[kind].values()] for kind in KINDS}
+    if given["dry_run"]:
+        _refuse_dry_run_of_volumes(volumes)
+        print_removal(client, ids, found, accepts_losses=bool(given["accept_losses"]))
+        return
     check_removal(client, ids, accepts_losses=bool(given["accept_losses"]))
     with_variables = [name for name in names if stored_variables(name, with_values=False) is not None]
     doomed, doomed_variables = (
@@ -152,6 +155,18 @@ def remove(names: tuple[str, ...], volumes: bool | None, force: bool | None, **g
         elif name in with_variables:
             click.echo(f"Keeping the stored variables of {name}; `shoal env unset --all {name}` removes them")
     fail_with(errors)
+
+
+def _refuse_dry_run_of_volumes(volumes: bool | None) -> None:
+    if volumes:
+        raise InvalidArgument("--dry-run can't be used with --volumes, which lists the volumes and asks")
+
+
+def _own_stack(*, is_confirmed: bool) -> str:
+    """A script whose variable is empty must not remove the project."""
+    name = stack_name(None)
+    confirm_removal(f"WARNING! This will remove the stack {name}.", force=is_confirmed)
+    return name
 
 
 def _confirmed_data(

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from shoal.cli.dry_runs import DRY_RUN, print_dry_run
 from shoal.cli.grammar import command, flag
 from shoal.cli.node_lookup import resolve
 from shoal.cli.session import connect
@@ -17,6 +18,7 @@ from shoal.errors import InvalidArgument, ShoalError
 
 @command("move", "[OPTIONS] VOLUME NODE", "Move a volume and its tasks to another node")
 @flag("--detach", text="Don't wait for the end", short="-d")
+@DRY_RUN
 @flag("--from", "string", "Node to take it from, if several have a volume of this name")
 @click.argument("name", metavar="VOLUME")
 @click.argument("node")
@@ -24,6 +26,9 @@ def move(name: str, node: str, detach: bool | None, **given: Any) -> None:
     """Move a volume. The swarm goes on with it if this command is interrupted."""
     client = connect()
     body = {"Node": resolve(client, node), "Source": resolve(client, given["from"] or "")}
+    if given["dry_run"]:
+        print_dry_run(client, volume_path(name, "plans/move"), {"node": body["Node"], "source": body["Source"]})
+        return
     move_id = client.post(volume_path(name, "move"), body)["ID"]
     if detach:
         click.echo(name)
@@ -74,11 +79,15 @@ def accept(name: str, always: bool | None, node: str | None) -> None:
 
 
 @command("drain", "[OPTIONS] NODE", "Move a node's tasks, and the volumes of stateful ones, to other nodes")
+@DRY_RUN
 @flag("--wait", text="Return when no task is left on the node")
 @click.argument("name", metavar="NODE")
-def drain(name: str, wait: bool | None) -> None:
+def drain(name: str, dry_run: bool | None, wait: bool | None) -> None:
     """Drain a node."""
     client = connect()
+    if dry_run:
+        print_dry_run(client, f"/shoal/nodes/{resolve(client, name)}/plans/drain")
+        return
     path = f"/shoal/nodes/{resolve(client, name)}/drain"
     # moves that were over before say nothing about this drain
     reported = {each["ID"] for each in client.get(path)["Moves"] if each["Phase"] in ("done", "failed")}

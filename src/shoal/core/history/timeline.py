@@ -23,6 +23,7 @@ _SENTENCES = {
     "rolled-back": "rolled back to {image}",
     "paused": "update paused",
     "awaits-promotion": "canaries await promotion",
+    "run-started": "run started by hand",
     "scaled": "scaled from {from} to {to}",
     "removed": "removed",
     "exited": "exited with 0 on {node}",

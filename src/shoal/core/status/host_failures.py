@@ -85,6 +85,15 @@ def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
         )
 
 
+def reasons_to_stop(view: SwarmView, node: Node, now_ns: int) -> dict[str, str]:
+    """Return why services would stay down if their tasks on a node just ended, by their names."""
+    spare = _SpareCapacity(view, survey(filter(takes_tasks, view.nodes()), view, now_ns), node, now_ns)
+    tasks = {task.service_id: task for task in view.tasks_of_node(node.id) if task.is_wanted}
+    services = filter(None, map(view.service, sorted(tasks)))
+    reasons = {each.spec.name: _reason_to_stop(view, each, tasks[each.id], False, spare) for each in services}
+    return {name: reason for name, reason in reasons.items() if reason}
+
+
 class _SpareCapacity:
     """What the other nodes have left for the tasks of a lost one. `infos` is shared, so only copies are changed."""
 

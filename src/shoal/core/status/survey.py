@@ -31,6 +31,7 @@ from shoal.core.status.floating_address import address_findings
 from shoal.core.status.hidden_sites import hidden_site_findings
 from shoal.core.status.loops import MAX_OBJECTS_PER_LOOP, loop_finding, loop_findings
 from shoal.core.status.members import member_findings
+from shoal.core.status.moves import move_findings
 from shoal.core.status.nodes import node_findings
 from shoal.core.status.notifications.heartbeat import heartbeat_findings
 from shoal.core.status.notifications.ledger import delivery_finding, noticed_at_ns, told_findings
@@ -87,6 +88,7 @@ def survey(
         "volumes": lambda: data_findings(view, wall_ns),
         "data without backups": lambda: unprotected_findings(view),
         "drains": lambda: drain_findings(view),
+        "moves": lambda: move_findings(view, now_ns),
         "backups": lambda: backup_findings(view, wall_ns),
         "the swarm's schedule": lambda: swarm_schedule_findings(view),
         "rehearsals": lambda: rehearsal_findings(view),

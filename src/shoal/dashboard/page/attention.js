@@ -1,6 +1,6 @@
 // What needs a person: the findings of `shoal status`.
 
-import { copyable } from "./commands.js";
+import { actionForm, copyable } from "./commands.js";
 import { make } from "./elements.js";
 import { failedTasks, failure } from "./failures.js";
 import { plainText } from "./logs.js";
@@ -24,7 +24,7 @@ function located(alert) {
   const service = OF_SERVICES.includes(alert.Kind) || alert.Services?.includes(name) ? idOf("services", name) : undefined;
   const node = OF_NODES.includes(alert.Kind) ? idOf("nodes", name) : undefined;
   const volume = ["backup", "data"].includes(alert.Kind) ? swarm.services[service]?.volumes.find((each) => !each.includes("{{")) : undefined;
-  return { ...alert, name, service, node, volume };
+  return { ...alert, name, service, node, volume: alert.Kind === "move" ? name : volume };
 }
 
 export const allAlerts = () => (loadAlerts().data?.Alerts ?? []).map(located);
@@ -55,7 +55,8 @@ function entry(alert, showsCause) {
       target && target !== location.hash && make("a", { href: target }, text("open", { name }))),
     make("p", {}, withCode(alert.Text)), alert.Summary?.Effects.length > 0 && make("ul", { class: "effects" }, alert.Summary.Effects.map((each) => make("li", {}, each))),
     cause ? failure(cause) : alert.Log?.length > 0 && make("pre", { tabindex: 0 }, plainText(alert.Log.join("\n"))),
-    make("div", { class: "remedy" }, make("b", {}, text("nextStep")), remedy(alert)));
+    make("div", { class: "remedy" }, make("b", {}, text("nextStep")), remedy(alert)),
+    alert.Steps?.some((step) => step.Command.startsWith("shoal finding accept ")) && actionForm("accept", text("accept"), { kind: alert.Kind, subject: alert.Subject }));
 }
 
 // The alerts for the page of one service, node or volume.

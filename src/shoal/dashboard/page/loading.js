@@ -19,17 +19,18 @@ export async function fetchJson(path, values) {
 }
 
 async function refresh(path, entry, version) {
+  const began = performance.now();
   Object.assign(entry, { isLoading: true, isOutdated: false, version });
   try {
     Object.assign(entry, { data: await fetchJson(path), error: null });
   } catch (error) {
     entry.error = error;
   }
-  Object.assign(entry, { isLoading: false, at: performance.now() });
+  Object.assign(entry, { isLoading: false, at: performance.now(), seconds: (performance.now() - began) / 1000 });
   redraw();
 }
 
-// Returns {data, error}. `seconds`: how long it stays fresh; another `version` ends that sooner.
+// Returns {data, error, seconds that it took}. `seconds`: how long it stays fresh; another `version` ends that sooner.
 export function load(path, seconds, version = 0) {
   if (!entries.has(path)) entries.set(path, { at: -Infinity, isOutdated: true });
   const entry = entries.get(path);

@@ -1,17 +1,18 @@
 // The list of nodes, and the page of one.
 
 import { alertsAbout, allAlerts } from "./attention.js";
-import { actionBar, actionForm, nameList } from "./commands.js";
+import { actionBar, actionForm } from "./commands.js";
 import { make } from "./elements.js";
 import { filterField, matches } from "./filter.js";
 import { byName, bytes, percent } from "./formats.js";
 import { graph, incidentsAbout, loadUsage, spanChoice } from "./graphs.js";
 import { linksOf } from "./links.js";
 import { load } from "./loading.js";
+import { drainOf } from "./operations.js";
 import { facts, heading, link, loaded, mainLink, meter, note, section, table } from "./parts.js";
 import { taskTable } from "./service.js";
 import { nodeBadge, presentTasks, quorumText, roleText } from "./states.js";
-import { swarm } from "./swarm.js";
+import { hasRole, swarm } from "./swarm.js";
 import { text, word } from "./texts.js";
 import { timeline } from "./timeline.js";
 import { volumesOnNode } from "./volumes.js";
@@ -43,11 +44,11 @@ function row(id, usage, isFull) {
     usage.Disks.length > 0 && diskMeter(fullest(usage.Disks), isFull),
   ] : ["–", "–", "–"];
   const role = [roleText(node), node.reachability === "unreachable" && `, ${word("unreachable")}`];
-  return [id, mainLink("node", id, node.name), nodeBadge(node), role, presentTasks("node", id).length, ...meters];
+  return [id, mainLink("node", id, node.name), nodeBadge(id), role, presentTasks("node", id).length, ...meters];
 }
 
 export function nodesPage() {
-  const all = Object.keys(swarm.nodes).filter((id) => matches([swarm.nodes[id].name, swarm.nodes[id].role, swarm.nodes[id].state]));
+  const all = Object.keys(swarm.nodes).filter((id) => matches([swarm.nodes[id].name, swarm.nodes[id].role, roleText(swarm.nodes[id]), swarm.nodes[id].state]));
   all.sort((one, other) => byName(swarm.nodes[one].role, swarm.nodes[other].role) || byName(swarm.nodes[one].name, swarm.nodes[other].name));
   const pages = Math.ceil(all.length / NODES_PER_PAGE);
   page = Math.max(0, Math.min(page, pages - 1));
@@ -65,23 +66,16 @@ export function nodesPage() {
   ];
 }
 
-function drainEffects(id) {
-  const tasks = presentTasks("node", id);
-  const volumes = new Set(tasks.flatMap((task) => swarm.services[task.service]?.volumes ?? []));
-  return [tasks.length ? text("drainStops", { names: nameList(tasks.map((task) => task.name)) }) : text("planNothing"),
-    volumes.size > 0 && text("drainVolumes", { names: nameList([...volumes]) })].filter(Boolean);
-}
-
 function actions(id) {
   const node = swarm.nodes[id];
   const named = { node: node.name };
   return actionBar(
     node.availability !== "active" && actionForm("activate", text("activate"), named),
     node.availability !== "pause" && actionForm("pause", text("pause"), named),
-    node.availability !== "drain" && actionForm("drain", text("drain"), named, { effects: () => drainEffects(id) }),
+    node.availability !== "drain" && actionForm("drain", text("drain"), named),
     node.role === "worker" ? actionForm("promote-node", text("promoteNode"), named)
-      : actionForm("demote-node", text("demoteNode"), named, { effects: () => [text("managersLeft", { n: swarm.quorum.managers - 1 })] }),
-    node.state === "down" && actionForm("remove-node", text("remove"), named, { effects: () => [text("nodeRemoval")] }),
+      : actionForm("demote-node", text("demoteNode"), named),
+    node.state === "down" && (node.reachability ? note(text("demoteFirst")) : actionForm("remove-node", text("remove"), named)),
   );
 }
 
@@ -102,7 +96,7 @@ export function nodePage(id) {
   const faults = actionBar(FAULTS.map((fault) => actionForm(`lab-${fault}`, text(`lab-${fault}`), { node: node.name })));
   const isAbout = (entry) => entry.ID === id || [entry.Attributes.node, ...(entry.Type === "volume" ? [entry.Attributes.from, entry.Attributes.to] : [])].includes(node.name);
   return [
-    heading(node.name, nodeBadge(node), note(roleText(node))), actions(id), alertsAbout((alert) => alert.node === id),
+    heading(node.name, nodeBadge(id), note(roleText(node))), actions(id), alertsAbout((alert) => alert.node === id), hasRole("admin") && drainOf(id),
     make("section", { class: "usage", key: "usage", "aria-label": text("usage") }, spanChoice(), usageOf(id)),
     make("div", { class: "columns", key: "columns" },
       make("div", {},

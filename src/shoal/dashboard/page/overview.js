@@ -41,7 +41,7 @@ function nodeElement(id, tasks, isNamed) {
     return make("li", { class: "node waiting", id: "node-" }, make("h3", {}, text("notPlaced")), squares, reasons.slice(0, 3).map((reason) => note(reason)));
   }
   return make("li", { class: `node ${node.state} ${node.availability}`, id: `node-${id}` },
-    make("header", {}, make("h3", {}, mainLink("node", id, node.name)), make("span", { class: "note" }, roleText(node)), nodeBadge(node)), squares,
+    make("header", {}, make("h3", {}, mainLink("node", id, node.name)), make("span", { class: "note" }, roleText(node)), nodeBadge(id)), squares,
     tasks.filter((task) => !hasEnded(task) && isAboutData(task)).map((task) => make("p", { class: "notice" }, `${task.name}: ${task.message}`)));
 }
 

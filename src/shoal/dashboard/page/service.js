@@ -10,7 +10,7 @@ import { load } from "./loading.js";
 import { logAddress, logLines } from "./logs.js";
 import { badge, facts, heading, link, loaded, moment, note, section, table } from "./parts.js";
 import { routeSummary } from "./routes.js";
-import { removalEffects, tasksText } from "./services.js";
+import { tasksText } from "./services.js";
 import { jobSummary } from "./stacks.js";
 import { awaitsPromotion, hasFailed, presentTasks, serviceBadge, taskBadge } from "./states.js";
 import { loadHistory, loadRoutes, nodeName, swarm } from "./swarm.js";
@@ -48,7 +48,7 @@ function actions(id) {
     awaitsPromotion(service) && actionForm("promote", text("promote"), named),
     actionForm("restart", text("restart"), named),
     service.canRollBack && actionForm("rollback", text("rollback"), named),
-    actionForm("remove-service", text("remove"), named, { effects: () => removalEffects([id]) }),
+    actionForm("remove-service", text("remove"), named),
   );
 }
 
@@ -100,9 +100,12 @@ function settings(id, details) {
   ];
 }
 
-function revisions(service, details) {
+function revisions(id, details) {
+  const service = swarm.services[id];
+  const failures = (loadHistory().data ?? []).filter((entry) => entry.ID === id && entry.Action === "task-failed");
+  const mark = ({ revision }) => failures.some((entry) => Number(entry.Attributes.revision) === revision) && badge("warn", text("hadFailures"));
   return loaded(details, (found) => make("ol", { class: "revision-list" }, found.revisions.map((each) => make("li", { key: each.revision },
-    make("header", {}, make("b", {}, text("revision", { n: each.revision })), moment(each.createdAt),
+    make("header", {}, make("b", {}, text("revision", { n: each.revision })), moment(each.createdAt), mark(each),
       each.current ? badge("good", text("current")) : actionForm("rollback-to", text("rollbackTo"), { service: service.name, revision: String(each.revision) })),
     each.changes?.length ? changeList(each.changes) : note(text(each.changes ? "sameSettings" : "oldestRevision"))))));
 }
@@ -126,7 +129,7 @@ export function servicePage(id) {
         failed.length > 0 && section("failures", text("failedTasks"), failed.map((task, index) => failure(task, index < FAILURES_WITH_LINES))),
         section("log", text("logs"), logLines(id, kept), make("a", { href: logAddress(id) }, text("fillWindow"))),
         section("past", text("history"), timeline((entry) => isAboutService(entry, service.name), { most: ENTRIES_SHOWN })),
-        section("revisions", text("revisions"), revisions(service, details))),
+        section("revisions", text("revisions"), revisions(id, details))),
       make("div", {},
         service.hasRuns && section("jobs", text("runs"), jobSummary(id)),
         routes.length > 0 && section("routes", text("routes"), routes.map(routeSummary)),

@@ -1,24 +1,18 @@
 // The list of services, by stack.
 
-import { actionForm, nameList } from "./commands.js";
+import { actionForm } from "./commands.js";
 import { make } from "./elements.js";
 import { filterField, matches } from "./filter.js";
 import { byName } from "./formats.js";
 import { heading, link, mainLink, note, section, separated, table } from "./parts.js";
-import { presentTasks, progress, serviceBadge } from "./states.js";
+import { isJob, progress, serviceBadge } from "./states.js";
 import { loadRoutes, swarm } from "./swarm.js";
 import { text, word } from "./texts.js";
-
-export function removalEffects(ids) {
-  const names = ids.flatMap((id) => presentTasks("service", id)).map((task) => task.name);
-  const hasVolumes = ids.some((id) => swarm.services[id].volumes.length);
-  return [names.length > 0 && text("planStops", { names: nameList(names) }), hasVolumes && text("volumesStay")].filter(Boolean);
-}
 
 export function tasksText(id) {
   const { running, wanted } = progress(id);
   const { mode } = swarm.services[id];
-  return mode.endsWith("Job") ? word("job") : `${running}/${wanted}${mode === "Global" ? ` ${word("global")}` : ""}`;
+  return isJob(swarm.services[id]) ? word("job") : `${running}/${wanted}${mode === "Global" ? ` ${word("global")}` : ""}`;
 }
 
 export function volumeLink(name) {
@@ -42,8 +36,8 @@ export function servicesPage() {
   const all = Object.entries(swarm.services).sort(([, one], [, other]) => byName(one.name, other.name));
   const shown = all.filter(([, each]) => matches([each.name, each.image, each.stack]));
   const stacks = [...new Set(shown.map(([, each]) => each.stack))].sort(byName);
-  const idsOf = (services, stack) => services.filter(([, each]) => each.stack === stack).map(([id]) => id);
+  const idsOf = (stack) => shown.filter(([, each]) => each.stack === stack).map(([id]) => id);
   return [heading(text("services"), filterField()), !shown.length && note(text("noneFound")), stacks.map((stack) => make("div", { key: stack },
-    section("stack", stack ? link("stack", stack, stack) : text("withoutStack"), serviceTable(idsOf(shown, stack)),
-      stack && actionForm("remove-stack", text("removeStack"), { stack }, { effects: () => removalEffects(idsOf(all, stack)) }))))];
+    section("stack", stack ? link("stack", stack, stack) : text("withoutStack"), serviceTable(idsOf(stack)),
+      stack && actionForm("remove-stack", text("removeStack"), { stack }))))];
 }

@@ -1,20 +1,22 @@
 // The first page, which lists the applications, and the page of one.
 
 import { alertsAbout, allAlerts, attention } from "./attention.js";
-import { actionBar, actionForm, copyable } from "./commands.js";
+import { actionBar, actionForm, changeList, copyable } from "./commands.js";
 import { make } from "./elements.js";
 import { keptTasks } from "./failures.js";
 import { age, byName } from "./formats.js";
 import { load } from "./loading.js";
 import { logAddress, logLines } from "./logs.js";
+import { operations } from "./operations.js";
 import { badge, facts, heading, link, loaded, mainLink, moment, note, section, table } from "./parts.js";
-import { removalEffects, serviceTable, tasksText } from "./services.js";
-import { serviceBadge, serviceState } from "./states.js";
-import { hasRole, loadAlerts, staleness, swarm } from "./swarm.js";
+import { serviceTable, tasksText } from "./services.js";
+import { serviceBadge } from "./states.js";
+import { hasRole, idOf, staleness, swarm } from "./swarm.js";
 import { text } from "./texts.js";
 
 const RUNS_SHOWN = 5;
 const TONES = { live: "good", succeeded: "good", running: "busy", undone: "warn", failed: "bad", replaced: "quiet" };
+const HEALTH_TONES = { failing: "bad", "needs-attention": "warn", incomplete: "warn", unknown: "quiet", changing: "busy", healthy: "good" };
 
 // the service whose log somebody has chosen
 let chosenLog = null;
@@ -23,7 +25,6 @@ const loadApplications = () => load("/data/applications", 5, swarm.changes);
 const applicationOf = (name) => loadApplications().data?.find((each) => each.Name === name);
 const nameOf = (id) => swarm.services[id].name;
 const outcomeBadge = (outcome) => badge(TONES[outcome], text(`result-${outcome}`));
-const liveOf = (application) => application?.Deployments.find((each) => each.Outcome === "live");
 
 function servicesOf(stack) {
   return Object.keys(swarm.services).filter((id) => swarm.services[id].stack === stack).sort((one, other) => byName(nameOf(one), nameOf(other)));
@@ -34,14 +35,15 @@ function concerns(alert, stack) {
 }
 
 function health(stack) {
-  const status = loadAlerts();
-  const tones = servicesOf(stack).map((id) => serviceState(id)[0]);
-  if (staleness()) return badge("quiet", text("healthUnknown"));
-  if (tones.includes("bad")) return badge("bad", text("failing"));
-  if (tones.includes("warn") || allAlerts().some((alert) => concerns(alert, stack))) return badge("warn", text("needsAttention"));
-  if (tones.includes("busy")) return badge("busy", text("result-running"));
-  // without the findings, running tasks prove nothing
-  return status.data && !status.error ? badge("good", text("healthy")) : badge("quiet", text("healthUnknown"));
+  const known = !staleness() && !loadApplications().error && applicationOf(stack)?.Health;
+  const state = Object.hasOwn(HEALTH_TONES, known) ? known : "unknown";
+  return badge(HEALTH_TONES[state], text(`health-${state}`));
+}
+
+// What makes an application differ from its live deployment.
+function departures({ PartlyLive = [], ChangedByHand = [], RemovedByHand = [] }) {
+  return Object.entries({ partlyLive: PartlyLive, changedByHand: ChangedByHand, removedByHand: RemovedByHand })
+    .map(([key, names]) => names.length > 0 && make("div", {}, badge("warn", text(key, { names: names.join(", ") }))));
 }
 
 function commit({ Commit, CommitSubject, Uncommitted }) {
@@ -57,11 +59,12 @@ function backupAge(data) {
 
 function summary(stack) {
   const application = applicationOf(stack);
-  const live = liveOf(application);
+  const live = application?.Deployments.find((each) => each.Number === application.Live);
   const site = (each) => make("div", {}, /^https:\/\/[^*]/.test(each) ? make("a", { href: each, target: "_blank", rel: "noreferrer" }, each) : each);
   return application ? facts([
     [text("reachedAt"), application.Addresses.length > 0 && application.Addresses.map(site)],
-    [text("liveRelease"), live && [commit(live), note(text("deployment", { n: live.Number }), ", ", age(live.CreatedAt))]],
+    [text("liveRelease"), live && [commit(live), note(text("deployment", { n: live.Number }), ", ", age(live.CreatedAt), live.Outcome !== "live" && [" ", outcomeBadge(live.Outcome)]),
+      departures(application)]],
     [text("lastBackup"), backupAge(application.Data)],
   ]) : note(servicesOf(stack).map(nameOf).join(", "));
 }
@@ -79,21 +82,26 @@ export function stacksPage() {
 }
 
 function deployments(stack) {
-  const all = applicationOf(stack)?.Deployments ?? [];
-  const live = liveOf(applicationOf(stack));
-  const item = (each) => make("li", { key: each.Number },
-    make("header", {}, make("b", {}, text("deployment", { n: each.Number })), outcomeBadge(each.Outcome === "live" && each !== live ? "replaced" : each.Outcome),
-      moment(each.CreatedAt), make("div", {}, each.Outcome === "live" && each !== all[0]
-        && actionForm("return-to", text("returnTo"), { stack, deployment: String(each.Number) }))),
-    make("p", {}, commit(each)), note([each.Author, each.Note, each.Reason].filter(Boolean).join(" · ")));
-  return loaded(loadApplications(), () => (all.length ? make("ol", { class: "revision-list" }, all.map(item)) : note(text("noDeployments"))));
+  const application = applicationOf(stack);
+  const outcome = (each) => (each.WasLive && each.Number !== application?.Live ? "replaced" : each.Outcome);
+  const logOf = ({ Service, TaskID }) => idOf("services", Service) && hasRole("read")
+    && make("a", { href: logAddress(idOf("services", Service), keptTasks(idOf("services", Service)).some((task) => task.id === TaskID) ? TaskID : "") }, text("logOf", { name: Service }));
+  const item = (each, index) => make("li", { key: each.Number },
+    make("header", {}, make("b", {}, text("deployment", { n: each.Number })), outcomeBadge(outcome(each)), moment(each.CreatedAt),
+      make("div", {}, each.WasLive && index > 0 && actionForm("return-to", text("returnTo"), { stack, deployment: String(each.Number) }))),
+    make("p", {}, commit(each)), each.Effects?.length > 0 && changeList(each.Effects),
+    note([each.Author, each.Note, each.Reason].filter(Boolean).join(" · "), " ", each.Failure && logOf(each.Failure)));
+  // its specs take long to read
+  const version = application?.Deployments.map((each) => each.Number + each.Phase).join();
+  return loaded(load(`/data/deployments?name=${encodeURIComponent(stack)}`, 60, version),
+    (all) => (all.length ? make("ol", { class: "revision-list" }, all.map(item)) : note(text("noDeployments"))));
 }
 
 export function jobSummary(id) {
   const run = (each) => make("li", { key: each.TaskID }, hasRole("read") ? make("a", { href: logAddress(id, each.TaskID) }, moment(each.Began)) : moment(each.Began),
     " ", outcomeBadge(each.Outcome), each.Ended && ` ${Math.round((Date.parse(each.Ended) - Date.parse(each.Began)) / 1000)} s`);
   return make("div", { class: "summary", key: id },
-    make("header", {}, link("service", id, nameOf(id)), actionForm("run-now", text("runNow"), { service: nameOf(id) }, { effects: () => [text("runEffect")] })),
+    make("header", {}, link("service", id, nameOf(id)), actionForm("run-now", text("runNow"), { service: nameOf(id) })),
     loaded(load(`/data/services/${id}/runs`, 10, swarm.changes), ({ Next, Runs }) => facts([
       [text("nextRun"), Next && [moment(Next), `, ${age(Next)}`]],
       [text("runs"), Runs.length ? make("ol", {}, Runs.slice(0, RUNS_SHOWN).map(run)) : text("noneYet")]])));
@@ -115,11 +123,12 @@ export function stackPage(stack) {
   const serviceRow = (id) => [id, mainLink("service", id, nameOf(id)), serviceBadge(id), tasksText(id)];
   const dataRow = (each) => [each.Name + each.Node, hasRole("admin") ? link("volume", each.Name, each.Name) : each.Name, each.Node, backupAge([each])];
   return [heading(stack, health(stack)), alertsAbout((alert) => concerns(alert, stack)), make("div", { class: "card", key: "summary" }, summary(stack)),
+    hasRole("admin") && operations((move) => data.some((each) => move.Volumes.includes(each.Name))),
     make("div", { class: "columns", key: "columns" },
       make("div", {}, section("deployments", text("deployments"), deployments(stack)), hasRole("read") && logs([...servers, ...jobs])),
       make("div", {},
         servers.length > 0 && section("listed", text("services"), table(headings("name", "state", "tasks"), servers.map(serviceRow))),
         jobs.length > 0 && section("jobs", text("jobs"), jobs.map(jobSummary)),
         data.length > 0 && section("data", text("data"), table(headings("name", "node", "lastBackup"), data.map(dataRow))))),
-    actionBar(actionForm("remove-stack", text("removeStack"), { stack }, { effects: () => removalEffects(ids) }))];
+    actionBar(actionForm("remove-stack", text("removeStack"), { stack }))];
 }

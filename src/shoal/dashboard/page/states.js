@@ -11,6 +11,7 @@ export const isWanted = (task) => ["ready", "running", "complete"].includes(task
 export const isOnDownNode = (task) => swarm.nodes[task.node]?.state === "down";
 export const lacksData = (task) => /started without the data /.test(task.message);
 export const isAboutData = (task) => lacksData(task) || task.message.startsWith("waits for node ");
+export const isJob = (service) => service.mode.endsWith("Job") || service.hasScheduledRuns;
 export const awaitsPromotion = (service) => service.updateMessage.startsWith("awaiting promotion");
 
 // The tasks that haven't ended, by name.
@@ -41,14 +42,14 @@ export function progress(id) {
 function runOnceState(tasks) {
   if (tasks.some((task) => !hasEnded(task) && isWanted(task))) return ["busy", tasks.some((task) => task.state === "running") ? "running" : "waiting"];
   const last = tasks.reduce((one, other) => (!one || other.since > one.since ? other : one), null);
-  if (!last) return ["quiet", "idle"];
+  if (!last) return ["quiet", "notRun"];
   return hasFailed(last) ? ["bad", "failed"] : ["good", "complete"];
 }
 
 export function serviceState(id) {
   const service = swarm.services[id];
   const tasks = tasksOf("service", id);
-  if (service.mode.endsWith("Job")) return runOnceState(tasks);
+  if (isJob(service)) return runOnceState(tasks);
   const alerts = (loadAlerts().data?.Alerts ?? []).filter((alert) => alert.Subject === service.name).map((alert) => alert.Kind);
   const { running, wanted } = progress(id);
   const isShort = running < wanted;
@@ -61,6 +62,7 @@ export function serviceState(id) {
   if (isShort || !running) {
     const present = tasks.filter((task) => !hasEnded(task) && isWanted(task));
     if (tasks.length && !present.length && !tasks.some(isOnDownNode)) return runOnceState(tasks);
+    if (!wanted && alerts.includes("route")) return ["bad", "stopped"];
     if (!wanted) return ["quiet", service.autoscale ? "asleep" : "stopped"];
     const isStuck = tasks.some(isOnDownNode) || present.some((task) => task.state === "pending" || task.desired === "ready");
     return isStuck && alerts.includes("replicas") ? [running ? "warn" : "bad", "lacksTasks"] : ["busy", "starting"];
@@ -74,8 +76,10 @@ export function serviceBadge(id) {
   return badge(tone, word(state));
 }
 
-export function nodeBadge(node) {
+export function nodeBadge(id) {
+  const node = swarm.nodes[id];
   if (node.state !== "ready") return badge(node.state === "down" && node.availability !== "drain" ? "bad" : "quiet", word(node.state));
+  if (node.availability === "drain" && presentTasks("node", id).length) return badge("busy", word("draining"));
   return node.availability === "active" ? badge("good", word("ready")) : badge("quiet", word(node.availability));
 }
 

@@ -58,6 +58,6 @@ function auditTrail() {
 }
 
 export function historyPage() {
-  const isWanted = (entry) => matches([sentence(entry), ...Object.values(entry.Attributes)]);
+  const isWanted = (entry) => matches([sentence(entry), entry.By ?? "", ...Object.values(entry.Attributes)]);
   return [heading(text("history"), filterField()), make("section", { class: "card" }, timeline(isWanted)), section("audit", text("audit"), auditTrail())];
 }

@@ -1,30 +1,33 @@
 // Where the data is: the list of volumes, and the page of one with its moves and backups.
 
 import { alertsAbout } from "./attention.js";
-import { actionBar, actionForm, copyable } from "./commands.js";
+import { actionBar, actionForm, copyable, nodeChoice } from "./commands.js";
 import { make } from "./elements.js";
 import { filterField, matches } from "./filter.js";
-import { byName, bytes, dateTime } from "./formats.js";
+import { bytes, dateTime } from "./formats.js";
 import { load } from "./loading.js";
+import { isUnderWay, loadMoves, operations } from "./operations.js";
 import { badge, facts, heading, link, loaded, mainLink, moment, note, section, separated, table } from "./parts.js";
 import { idOf, loadHistory, swarm } from "./swarm.js";
 import { text, word } from "./texts.js";
 import { timeline } from "./timeline.js";
 
-// the nodes add up the sizes of all files for it
-const LIST_SECONDS = 60;
-const MOVING_SECONDS = 3;
+// the nodes add up the sizes of all files for the list, which may take this share of their time
+const LIST_SHARE = 0.1;
+const LEAST_SECONDS = 3;
+const MOST_SECONDS = 60;
 const SNAPSHOTS_SHOWN = 50;
+const OF_DATA = ["backup", "backup-ended", "data", "move"];
 
-let wasMoving = false;
+let listSeconds = LEAST_SECONDS;
 
 const isMoving = (copy) => /^(moving|being restored)/.test(copy.Note);
 const lastChange = () => loadHistory().data?.find((entry) => entry.Type === "volume" || entry.Type === "backup" || entry.Action === "without-data")?.Time;
 
 // There is an entry for each node that has a volume of a name, and for each old copy.
 function loadVolumes() {
-  const found = load("/data/volumes", wasMoving ? MOVING_SECONDS : LIST_SECONDS, lastChange());
-  wasMoving = Boolean(found.data?.some(isMoving));
+  const found = load("/data/volumes", listSeconds, `${lastChange()} ${Object.keys(swarm.services)}`);
+  listSeconds = Math.min(MOST_SECONDS, Math.max(LEAST_SECONDS, (found.seconds ?? 0) / LIST_SHARE));
   return found;
 }
 
@@ -69,7 +72,7 @@ function copyTable(copies, columns) {
 
 export function volumesPage() {
   const list = (all) => copyTable(all.filter((copy) => matches([copy.Name, copy.Node, ...copy.Services])), Object.keys(COLUMNS));
-  return [heading(text("volumes"), filterField()), alertsAbout((alert) => ["backup", "data"].includes(alert.Kind)),
+  return [heading(text("volumes"), filterField()), alertsAbout((alert) => OF_DATA.includes(alert.Kind)), operations(() => true),
     make("section", { class: "card" }, loaded(loadVolumes(), list))];
 }
 
@@ -86,31 +89,22 @@ export function volumeSummaries(service) {
   });
 }
 
-function usersOf(copies) {
-  return [...new Set(copies.flatMap((copy) => copy.Services))].join(", ");
+function moveForms(name, targets) {
+  const sources = Object.entries(targets?.Move ?? {});
+  const label = (source) => (sources.length > 1 ? text("moveFrom", { node: source }) : text("move"));
+  return sources.map(([source, names]) => names.length > 0 && actionForm("move", label(source), { volume: name, source }, nodeChoice(text("moveTarget"), names)));
 }
 
-function moveForm(copy, isOneOfSeveral) {
-  const isTarget = ([id, node]) => id !== copy.NodeID && node.state === "ready" && node.availability === "active";
-  const targets = Object.entries(swarm.nodes).filter(isTarget).map(([, node]) => node.name).sort(byName);
-  const field = make("select", { name: "node", "aria-label": text("moveTarget") }, targets.map((name) => make("option", { key: name }, name)));
-  const effects = ({ node }) => [text("moveCopies", { size: sizeText(copy), from: copy.Node, to: node }),
-    copy.Services.length > 0 && text("moveStops", { names: usersOf([copy]), to: node }), text("moveKeeps", { from: copy.Node })].filter(Boolean);
-  const label = isOneOfSeveral ? text("moveFrom", { node: copy.Node }) : text("move");
-  return targets.length > 0 && actionForm("move", label, { volume: copy.Name, source: copy.Node }, { field, effects });
-}
-
-function snapshotTable(name, current) {
-  const effects = (snapshot) => () => [text("restoreReplaces", { time: dateTime(new Date(snapshot.Time)) }),
-    usersOf(current) && text("restoreStops", { names: usersOf(current) }), text("restoreKeeps")].filter(Boolean);
-  const restore = (snapshot) => snapshot.Kind === "files"
-    && actionForm("restore", text("restore"), { volume: name, snapshot: snapshot.ID.slice(0, 8) }, { effects: effects(snapshot) });
-  return loaded(load(`/data/snapshots?volume=${encodeURIComponent(name)}`, 300, lastChange()), (snapshots) => (snapshots.length ? [
+// `nodes`: those that could take it
+function snapshotTable(name, snapshots, nodes) {
+  const restore = (snapshot) => nodes.length > 0
+    && actionForm("restore", text("restore"), { volume: name, snapshot: snapshot.ID.slice(0, 8) }, nodeChoice(text("restoreTarget"), nodes));
+  return snapshots.length ? [
     table([text("time"), text("snapshot"), text("kind"), ""], snapshots.slice(-SNAPSHOTS_SHOWN).reverse().map((snapshot) => [
       snapshot.ID, moment(snapshot.Time), make("code", {}, snapshot.ID.slice(0, 8)),
       snapshot.OtherSwarm ? text("otherSwarm", { kind: word(snapshot.Kind) }) : word(snapshot.Kind), restore(snapshot)])),
     snapshots.length > SNAPSHOTS_SHOWN && note(text("andMore", { n: snapshots.length - SNAPSHOTS_SHOWN })),
-  ] : note(text("noneYet"))));
+  ] : note(text("noneYet"));
 }
 
 function volumeContent(name, copies) {
@@ -119,17 +113,24 @@ function volumeContent(name, copies) {
   const states = current.flatMap(backupsOf);
   const isAbout = (entry) => (entry.Type === "volume" ? entry.ID === name
     : (entry.Type === "backup" || entry.Action === "without-data") && users.includes(entry.Attributes.name));
-  const setUp = [note(text("setUpBackups")), copyable(`shoal service update --backup-repository SECRET --backup-schedule '0 3 * * *' ${users[0] ?? "SERVICE"}`)];
+  const setUp = [note(text("setUpBackups")), copyable(`shoal service update --backup-repository SECRET --backup-schedule '0 3 * * *' ${users[0]}`)];
+  const isBusy = loadMoves().data?.some((move) => isUnderWay(move) && move.Volumes.includes(name));
+  const targets = isBusy ? null : load(`/data/targets?name=${encodeURIComponent(name)}`, 5, swarm.changes).data;
+  const isHome = (node) => current.some((copy) => copy.Node === node);
+  const restoreNodes = (targets?.Restore ?? []).toSorted((one, other) => isHome(other) - isHome(one));
+  const isReachable = current.some((copy) => swarm.nodes[copy.NodeID]?.state === "ready");
+  // snapshots outlast their service, and those of a volume that is lost are needed most
+  const snapshots = load(`/data/snapshots?volume=${encodeURIComponent(name)}`, 300, lastChange());
+  const isKnown = copies.length > 0 || snapshots.data?.length > 0;
+  if (!isKnown) return loaded(snapshots.error ? { data: [] } : snapshots, () => [note(text("noSuchVolume")), snapshots.error && note(snapshots.error.message)]);
   return [
-    actionBar(
-      current.some(isMoving) ? actionForm("cancel-move", text("cancelMove"), { volume: name }) : current.map((copy) => moveForm(copy, current.length > 1)),
-      states.length > 0 && actionForm("back-up", text("backUp"), { volume: name }, { effects: () => [text("backupEffect", { names: usersOf(current) })] })),
-    alertsAbout((alert) => ["backup", "data"].includes(alert.Kind) && (alert.volume === name || users.includes(alert.name))),
+    actionBar(moveForms(name, targets), states.length > 0 && isReachable && !isBusy && actionForm("back-up", text("backUp"), { volume: name })),
+    alertsAbout((alert) => OF_DATA.includes(alert.Kind) && (alert.volume === name || users.includes(alert.name) || alert.Subject === name)),
+    operations((move) => move.Volumes.includes(name)),
     section("copies", text("whereData"), copyTable(copies, ["node", "state", "size", "usedBy", "lastBackup"])),
     make("div", { class: "columns", key: "columns" },
       make("div", {}, section("snapshots", text("backups"), [states.map((state) => state.Warning && note(state.Warning)),
-        // the backups of a volume that is lost are needed most
-        states.length || !current.length ? snapshotTable(name, current) : setUp])),
+        !states.length && users.length > 0 && setUp, loaded(snapshots, (found) => snapshotTable(name, found, restoreNodes))])),
       make("div", {}, section("past", text("history"), timeline(isAbout, { most: 30 })))),
   ];
 }

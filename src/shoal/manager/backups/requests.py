@@ -32,7 +32,7 @@ async def begin_backups(
 
     def plan(view: View) -> Planned[dict[str, int]]:
         scope = scope_of_actor(view, actor, work.clock.now_ns())
-        named = subjects_for_token(view, scope, name, accepts_new_repository) if scope else _subjects_named(view, name)
+        named = subjects_for_token(view, scope, name, accepts_new_repository) if scope else subjects_to_save(view, name)
         actions, results = _confirming_recovery(view), {}
         for subject in named:
             state = BACKUPS.get(view, subject.key) or schedule.taken_over(view, subject, (), work.clock.now_ns())
@@ -52,7 +52,7 @@ async def begin_backups(
     return await work.store.update_with_retries(plan)
 
 
-def _subjects_named(view: View, name: str) -> list[Subject]:
+def subjects_to_save(view: View, name: str) -> list[Subject]:
     try:
         return subjects_named(view, name)
     except NotFound:
@@ -78,7 +78,7 @@ async def begin_rehearsals(work: DataWork, name: str, node_reference: str) -> di
     def plan(view: View) -> Planned[dict[str, int]]:
         actions, results, now_ns = [], {}, work.clock.now_ns()
         chosen_id = find_node(view, node_reference).id if node_reference else ""
-        for subject in _subjects_named(view, name):
+        for subject in subjects_to_save(view, name):
             if subject.service is None:
                 raise InvalidArgument("rehearse the swarm's state on a spare host: shoal swarm restore --rehearsal")
             node = rehearsals.rehearsal_node(view, Homes(view), subject, chosen_id)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from shoal.core.data.backups import restores
 from shoal.core.data.backups.inventory import ANONYMOUS, inventory
@@ -79,6 +80,19 @@ async def begin_move(work: DataWork, volume: str, request: MoveRequest) -> Move:
 
 async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeRequest) -> tuple[Move, list[str]]:
     """Store a restore, once its node has opened the repository and found the snapshot. Also return warnings."""
+    prepared = await prepare_restore(work, volume, request)
+    move = await work.store.update(prepared.plan)
+    return move, prepared.warnings_about(move)
+
+
+class PreparedRestore(NamedTuple):
+    plan: Callable[[View], Planned[Move]]
+    warnings_about: Callable[[Move], list[str]]
+    snapshots: Sequence[Snapshot]
+
+
+async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeRequest) -> PreparedRestore:
+    """Ask the nodes what the plan of a restore needs to know. This changes nothing."""
     view, move_id = work.store.view, work.ids.new()
     volume, replaced = saved_and_restored_names(view, volume)
     name = restores.known_spelling(view, request.to) or replaced
@@ -105,8 +119,10 @@ async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeReque
         move = restores.new_restore(view, draft, chosen, snapshots, node, found.folders)
         return Planned(requests.plan_new_move(view, move), move)
 
-    move = await work.store.update(plan)
-    return move, restores.partial_restore_warnings(move, chosen, snapshots) if name == replaced else []
+    def warnings_about(move: Move) -> list[str]:
+        return restores.partial_restore_warnings(move, chosen, snapshots) if name == replaced else []
+
+    return PreparedRestore(plan, warnings_about, snapshots)
 
 
 async def accept_copy(

@@ -224,6 +224,11 @@ FAILED_MOVE = Cause("failed-move", kinds.MOVE, "move of volume {name}: it is sti
            RemedyStep("to stop the task instead, give its service the label shoal.stateful.on-drain=wait")),
     over="volume {name} no longer holds up the drain of node {node}",
     check="move of volume {name}", key="{node_id}/{name}")
+FAILED_TRANSFER = Cause("failed-transfer", kinds.MOVE, "volume {name} was not {what}: {why}",
+    meaning="A move or a restore that somebody has asked for has failed. It is shown for a day, or until the next "
+    "attempt.",
+    steps=(RemedyStep("or leave it at that:", "shoal finding accept move {quoted}"),),
+    over="the failed attempt on volume {name} is over", check="move of volume {name}", key="asked/{name}")
 
 # -- backups
 

@@ -85,7 +85,7 @@ class Effect(Spec):
 
 
 class RemovalPlan(Spec):
-    """Why objects can't be removed, and what removing them does to other stacks."""
+    """Why objects can't be removed, and what removing them does."""
 
     obstacles: tuple[str, ...] = ()
     effects: tuple[Effect, ...] = ()

@@ -59,6 +59,7 @@ class Move(Struct):
     shared: tuple[str, ...] = ()
     ended_at_ns: int = 0
     error: str = ""
+    is_cancelled: bool = False
     is_tidy: bool = False
     warnings: tuple[str, ...] = ()
 

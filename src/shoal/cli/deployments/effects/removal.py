@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
 from shoal.cli.deployments.effects.consent import Consent
+from shoal.cli.dry_runs import print_lines
 from shoal.cli.services.stop_order import await_removed, in_stop_order
 from shoal.cli.session import fail_with
 from shoal.client.connection import Client, UnknownRequest
+from shoal.core.effects.harm import is_harmful
 from shoal.lib.json_types import Json
-from shoal.model.stacks.effects import RemovalPlan
+from shoal.model.stacks.effects import Effect, RemovalPlan
 
 NOTHING_REMOVED = "nothing was removed"
 
@@ -19,14 +21,29 @@ NOTHING_REMOVED = "nothing was removed"
 def check_removal(client: Client, ids: Mapping[str, Sequence[str]], *, accepts_losses: bool) -> None:
     """Raise ShoalError if any of these objects, given by kind, can't go, or if nobody accepts the harm."""
     try:
-        answer = client.post("/shoal/removals/plan", {f"{kind.capitalize()}s": each for kind, each in ids.items()})
+        effects = _effects_of_removal(client, ids)
     except UnknownRequest:
         # Docker
         return
+    Consent(is_given=accepts_losses).obtain(effects, "Remove anyway?", NOTHING_REMOVED)
+
+
+def print_removal(
+    client: Client, ids: Mapping[str, Sequence[str]], names: Mapping[str, Iterable[str]], *, accepts_losses: bool
+) -> None:
+    """Print the dry run. Raises ShoalError if a script would be refused. `names`: by kind, like `ids`."""
+    effects = _effects_of_removal(client, ids)
+    print_lines(f"Would remove {kind} {name}." for kind, of_kind in names.items() for name in of_kind)
+    print_lines(f"{effect.text}." for effect in effects if not is_harmful(effect))
+    Consent(is_given=accepts_losses, is_dry_run=True).obtain(effects, "", "nothing would be removed")
+
+
+def _effects_of_removal(client: Client, ids: Mapping[str, Sequence[str]]) -> Sequence[Effect]:
+    answer = client.post("/shoal/removals/plan", {f"{kind.capitalize()}s": each for kind, each in ids.items()})
     plan = msgspec.convert(answer, RemovalPlan)
     if plan.obstacles:
         fail_with([*plan.obstacles, NOTHING_REMOVED])
-    Consent(is_given=accepts_losses).obtain(plan.effects, "Remove anyway?", NOTHING_REMOVED)
+    return plan.effects
 
 
 def remove_in_order(client: Client, services: Mapping[str, Json], remove: Callable[[str], bool]) -> None:

@@ -20,3 +20,13 @@ def check_rollback(client: Client, service: str, revision: int | None, *, accept
         return
     losses = msgspec.convert(forecast.get("Losses", ()), list[Effect])
     Consent(is_given=False).obtain(losses, "Roll back anyway?", "nothing was rolled back")
+
+
+def print_rollback(client: Client, service: str, revision: int | None, *, accepts_losses: bool) -> None:
+    """Print the dry run. Raises ShoalError if a script would be refused."""
+    from shoal.cli.services.forecast import print_forecast
+
+    forecast = client.get(f"/shoal/services/{service}/rollback", {"to": revision})
+    print_forecast(client, forecast)
+    losses = msgspec.convert(forecast.get("Losses", ()), list[Effect])
+    Consent(is_given=accepts_losses, is_dry_run=True).obtain(losses, "", "nothing would be rolled back")

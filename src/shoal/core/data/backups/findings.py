@@ -131,5 +131,5 @@ def _check(subject: Subject) -> str:
 
 def _last_success(state: BackupState, now_ns: int) -> str:
     if not state.succeeded_at_ns:
-        return "none has succeeded yet"
+        return "no backup has succeeded yet"
     return f"the last success was {age_text(age_seconds(state, now_ns)).lower()} ago"

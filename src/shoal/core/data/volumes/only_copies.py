@@ -16,8 +16,7 @@ MAX_NAMED_SOURCES = 5
 
 def loss_by_removal(view: SwarmView, node: Node) -> str:
     """Return why a node must not be removed unless a person gives up its data, or nothing."""
-    catalog = Catalog(view)
-    sources = [source for source in catalog.sources() if _is_only_copy(view, catalog, source, node.id)]
+    sources = only_copies(view, node)
     if not sources:
         return ""
     listed = ", ".join(map(source_text, sources[:MAX_NAMED_SOURCES]))
@@ -26,6 +25,11 @@ def loss_by_removal(view: SwarmView, node: Node) -> str:
         f"node {node_name(node, node.id)} has the only copy of {listed}{others}: bring the node back and drain it, or "
         "run `shoal volume restore --node NODE VOLUME` first; to give that data up, add --force"
     )
+
+
+def only_copies(view: SwarmView, node: Node) -> list[str]:
+    catalog = Catalog(view)
+    return [source for source in catalog.sources() if _is_only_copy(view, catalog, source, node.id)]
 
 
 def _is_only_copy(view: SwarmView, catalog: Catalog, source: str, node_id: str) -> bool:

@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from shoal.core.dry_runs.addresses import lost_addresses
+from shoal.core.dry_runs.files import file_effects
+from shoal.core.effects.release import Release
 from shoal.core.effects.wording import warning_text
 from shoal.core.orchestrate import global_, replicated
 from shoal.core.orchestrate.rollout_requests import present_tasks
 from shoal.core.orchestrate.slots import is_dirty
 from shoal.core.orchestrate.update_context import Lookups
 from shoal.core.services.defaults import is_job, is_replicated
+from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import CANARY
 from shoal.manager.control.dry_run.stage import Stage
 from shoal.manager.control.service_payloads import uses_of, versions_of, with_payload_ids
@@ -28,7 +32,7 @@ from shoal.manager.control.service_plans import (
 from shoal.model.actions import Create, PatchTask, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.deployments import Remark
-from shoal.model.objects import Node, Service, Task
+from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.rollouts import SlotKey
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.effects import Effect, Evidence
@@ -53,6 +57,8 @@ class ServiceForecast(Struct):
     is_run: bool = False
     new_data: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    # what visitors and files would notice, harmful or not
+    effects: tuple[Effect, ...] = ()
     # of a rollback
     losses: tuple[Effect, ...] = ()
 
@@ -73,7 +79,8 @@ def forecast_services(
             warnings = warnings_of_update(stage.view, service, changed)
             warnings += warnings_of_harm(stage.view, service, changed, *evidence_about(spec))
             stage.apply([Replace(object=changed)])
-            forecasts.append(forecast_of(stage.view, service, changed, now_ns, tuple(warnings)))
+            forecast = forecast_of(stage.view, service, changed, now_ns, tuple(warnings))
+            forecasts.append(_with_effects(stage.view, changed, forecast))
     return forecasts, stage.refusals
 
 
@@ -87,7 +94,19 @@ def forecast_rollback(view: View, service: Service, spec_version: int | None, no
         changed = rolled_back_to(stage.view, service, spec_version, now_ns)
     stage.apply([Replace(object=changed)])
     losses = tuple(losses_of_change(view, service, changed, Evidence.WAY_BACK))
-    return replace(forecast_of(stage.view, service, changed, now_ns, tuple(map(warning_text, losses))), losses=losses)
+    forecast = forecast_of(stage.view, service, changed, now_ns, tuple(map(warning_text, losses)))
+    return replace(_with_effects(stage.view, changed, forecast), losses=losses)
+
+
+def _with_effects(view: View, after: Service, forecast: ServiceForecast) -> ServiceForecast:
+    name = after.spec.name
+    effects = lost_addresses(Release({name: forecast.before}), Release({name: after.spec}))
+    if forecast.stopped:
+        tasks = (task for task in view.tasks_of_service(after.id) if task.is_wanted)
+        places = ((str(task.slot or node_name(view.node(task.node_id), task.node_id)), task) for task in tasks)
+        effects += file_effects(view, after, (task for place, task in places if place in forecast.stopped))
+    starts_run = has_scheduled_runs(after.spec) and bool(forecast.started_count or forecast.replaced)
+    return replace(forecast, effects=tuple(effects), is_run=forecast.is_run or starts_run)
 
 
 def forecast_of(view: View, before: Service, after: Service, now_ns: int, warnings: tuple[str, ...]) -> ServiceForecast:

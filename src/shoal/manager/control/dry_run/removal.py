@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterator, Sequence
 
+from shoal.core.dry_runs.addresses import lost_addresses
+from shoal.core.dry_runs.files import file_effects
+from shoal.core.effects.release import Release
 from shoal.errors import NotFound
 from shoal.manager.control.dry_run.stage import Stage
 from shoal.manager.control.effects import effects_of_removal
@@ -12,7 +16,7 @@ from shoal.manager.control.payloads import plan_payload_removal
 from shoal.model.actions import Remove
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.requests import RemovalRequest
-from shoal.model.stacks.effects import RemovalPlan
+from shoal.model.stacks.effects import Effect, RemovalPlan
 from shoal.store.view import View
 
 
@@ -33,5 +37,13 @@ def forecast_removal(view: View, request: RemovalRequest, now_ns: int) -> Remova
             plan_network_removal(stage.view, network, now_ns)
     return RemovalPlan(
         obstacles=tuple(refusal.text for refusal in stage.refusals),
-        effects=tuple(effects_of_removal(stage.view, services)),
+        effects=(*_own_effects(view, services), *effects_of_removal(stage.view, services)),
     )
+
+
+def _own_effects(view: View, services: Sequence[Service]) -> Iterator[Effect]:
+    """Yield what the removed services lose themselves. That is what was asked for, so none is harmful."""
+    yield from lost_addresses(Release({each.spec.name: each.spec for each in services}), Release({}))
+    for service in services:
+        tasks = [task for task in view.tasks_of_service(service.id) if task.is_wanted]
+        yield from file_effects(view, service, tasks)

@@ -73,14 +73,14 @@ def _plan_node(plan: Plan, view: SwarmView, node: Node, new_id: NewId, now_ns: i
             if due_ns > now_ns:
                 plan.wake(due_ns)
                 continue
-            move = _attempt(view, service, task.slot, node, earlier, new_id(), now_ns)
+            move = attempt_to_move(view, service, task.slot, node, earlier, new_id(), now_ns)
             if move is not None:
                 for action in plan_new_move(view, replace(move, is_for_drain=True)):
                     plan.add(action, f"move {move.id}: node {node.id} is drained")
                 return
 
 
-def _attempt(
+def attempt_to_move(
     view: SwarmView, service: Service, slot: int, node: Node, earlier: list[Move], move_id: str, now_ns: int
 ) -> Move | None:
     """Return a move to the best node that can take a slot, or a failed one that says why none can; None: not yet."""

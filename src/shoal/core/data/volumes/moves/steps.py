@@ -120,7 +120,7 @@ def plan_cancellation(view: SwarmView, move: Move, now_ns: int) -> list[Action]:
     """End a move for a user. Raises Conflict if it is too late."""
     if move.has_ended or (move.is_restore and move.phase == Phase.FINISHING):
         raise Conflict(f"it is too late to cancel: volume {move.volumes[0]} is {move.phase}")
-    return plan_failure(view, move, "it was cancelled", now_ns)
+    return plan_failure(view, replace(move, is_cancelled=True), "it was cancelled", now_ns)
 
 
 def plan_completion(view: SwarmView, move: Move, target: Node, now_ns: int) -> list[Action]:

@@ -1,0 +1,1 @@
+"""What `--dry-run` says of the commands that are no deployment. Each asks the functions that would really decide."""
