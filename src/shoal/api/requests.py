@@ -120,7 +120,7 @@ async def _read_with_timeout(request: web.Request, manager: ManagerView) -> View
                 request[STALE] = True
                 return manager.store.view
             if now >= deadline:
-                raise Unavailable("context deadline exceeded")
+                raise Unavailable("context deadline exceeded" if manager.has_quorum else NO_LEADER)
         await barrier
         return manager.store.view
     finally:

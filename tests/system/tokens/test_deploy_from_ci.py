@@ -89,9 +89,12 @@ def test_the_shop_is_deployed_released_and_rolled_back(lab, tmp_path):
         import_stand_in(lab.node("m1"), image)
     copy_example(tmp_path)
     job = Job(lab, tmp_path, "shop", "--host", "shop.localhost", "--port", "8080")
-    job.run("shoal stack deploy -c compose.yaml --wait shop")
+    # a rollback asks about a config from outside git, which may have a rotated password
+    commit = "git -c user.name=Ann -c user.email=ann@localhost commit -qam Release"
+    job.run(f"git init -q && git add . && {commit} && shoal stack deploy -c compose.yaml --wait shop")
     assert "1" in job.page("8080/release")
-    job.run("""sed -i 's/RELEASE = "1"/RELEASE = "2"/' app.py && shoal stack deploy -c compose.yaml --wait shop""")
+    job.run("""sed -i 's/RELEASE = "1"/RELEASE = "2"/' app.py""")
+    job.run(f"{commit} && shoal stack deploy -c compose.yaml --wait shop")
     assert "2" in job.page("8080/release")
     job.run("shoal stack rollback shop")
     assert "1" in job.page("8080/release")
@@ -177,3 +180,16 @@ def test_a_job_builds_and_deploys_its_stack_until_its_token_is_revoked(lab, tmp_
     actions = lab.node("m3").shoal("audit", "--token", "site", "--format", "{{.Action}} {{.Subject}}").stdout
     for words in ("create service site_web", "exec task site_web.1", "build POST", "refused POST /services/create"):
         assert words in actions
+
+
+def test_without_a_majority_a_job_is_told_so_before_it_hears_of_its_missing_env_file(tmp_path):
+    with running_lab(3, 0) as lab:
+        lab.node("m2").shoal("swarm", "update", "--api-port", "2376")
+        wait_for(lambda: ":2376" in lab.node("m2").execute("ss", "-ltn").stdout, "the port is open")
+        job = Job(lab, tmp_path, "shop")
+        (tmp_path / "compose.yaml").write_text("services: {web: {image: busybox, env_file: .env}}")
+        job.run("echo KEY=value >.env && shoal env push shop && rm .env && shoal stack plan shop")
+        for name in ("m1", "m3"):
+            lab.node(name).stop()
+        output = job.run("shoal deploy shop", 1)
+        assert output.index("The swarm does not have a leader") < output.index(".env: there is no such file"), output

@@ -72,7 +72,7 @@ class TokenGuard:
         if request.get(STALE):
             raise Unavailable("this manager has no leader, so it can't tell whether the token is still valid")
         try:
-            token = _token_of(request, view, store.clock.wall_ns())
+            token = _token_of(request, view, store.clock.wall_ns(), admits=route.path not in _WITHOUT_STATE)
             if token.role < route.role:
                 hint = "; build with DOCKER_BUILDKIT=0" if route.path in ("/grpc", "/session") else ""
                 raise Forbidden(
@@ -134,8 +134,11 @@ class TokenGuard:
         return response
 
 
-def _token_of(request: web.Request, view: View, now_ns: int) -> Token:
-    """Identify the caller, and make it the actor of the request. Raises Forbidden."""
+def _token_of(request: web.Request, view: View, now_ns: int, *, admits: bool) -> Token:
+    """Identify the caller, and make it the actor of the request. Raises Forbidden.
+
+    `admits`: its connection is closed once the token can't be checked. After only a ping, it gets an explanation.
+    """
     if request.app[IS_FORWARDED]:
         return valid_token(view, token_name_of(actor_of(request)), now_ns)
     if (transport := request.transport) is None:
@@ -148,5 +151,6 @@ def _token_of(request: web.Request, view: View, now_ns: int) -> Token:
     token = valid_token(view, name, now_ns)
     if token.fingerprint != fingerprint:
         raise Forbidden(f"token {name} has been revoked, and another has its name now")
-    ADMITTED[transport] = known
+    if admits:
+        ADMITTED[transport] = known
     return token

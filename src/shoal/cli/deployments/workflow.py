@@ -37,7 +37,7 @@ from shoal.lib.json_types import Json
 
 def plan(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
     request = _request(given, name, policy, is_dry_run=True)
-    with _file_errors_first(request):
+    with _with_file_errors(request):
         request = request._replace(stored=stored_variables(request.stack))
     _check_name(request, given, policy)
     draft = read_draft(request)
@@ -53,7 +53,7 @@ def deploy(given: Json, name: str | None, policy: DeploymentPolicy) -> None:
     request = _request(given, name, policy, is_dry_run=False)
     stack = request.stack
     with ExitStack() as held:
-        with _file_errors_first(request):
+        with _with_file_errors(request):
             turn = held.enter_context(turn_for(client, stack, given["timeout"], takes_over=bool(given["take_over"])))
             # only now, since they may change while this deployment waits for another
             stored, node_name = in_parallel(
@@ -102,14 +102,14 @@ def _check_name(request: Request, given: Json, policy: DeploymentPolicy) -> None
 
 
 @contextmanager
-def _file_errors_first(request: Request) -> Iterator[None]:
-    """The errors of the files need no swarm. But what they lack may be among the variables that the swarm has."""
+def _with_file_errors(request: Request) -> Iterator[None]:
+    """The errors of the files need no swarm. They come second, since the swarm may have what the files lack."""
     try:
         yield
     except (DaemonUnreachable, RemoteError) as error:
         try:
             read_draft(request)
         except (InvalidArgument, NotFound) as in_files:
-            caveat = f"The files were read without any variables that the swarm may have for them: {error.message}"
-            raise InvalidArgument(f"{in_files.message}\n{caveat}") from None
+            caveat = "Unless the swarm has stored variables for this stack, the files also have these mistakes:"
+            raise InvalidArgument(f"{error.message}\n{caveat}\n{in_files.message}") from None
         raise
