@@ -43,6 +43,11 @@ def source_of(revision: str, folder: Path) -> Path:
     return Path(shutil.copytree(compiled, folder / "src", symlinks=True))
 
 
+def shoal_of(source: Path, node: LabNode, *arguments: str) -> str:
+    """Run the command of an earlier release on a node, since only that one deploys to its swarm."""
+    return node.execute("env", f"PYTHONPATH={source}", sys.executable, "-m", "shoal.cli.main", *arguments).stdout
+
+
 def upgrade(lab: Lab, node: LabNode) -> None:
     """Restart a node with the current source. Other nodes keep their release when they restart."""
     before = lab._file.read().environment

@@ -181,7 +181,8 @@ def test_whoever_deploys_an_unchanged_file_replaces_no_task(daemon, docker, tmp_
     printed = tmp_path / "elsewhere" / "printed.yml"
     printed.parent.mkdir()
     printed.write_text(daemon.shoal("stack", "config", "-c", file).stdout)
-    daemon.shoal(*words, "--wait", "-c", str(printed), "shop")
+    # from another folder and without the live release's file, a script needs consent
+    daemon.shoal(*words, "--wait", "--accept-losses", "-c", str(printed), "shop")
     docker(*words, "--detach=true", "-c", file, "shop")
     assert tasks_of(docker) == running
     daemon.shoal("stack", "rm", "--wait", "shop")

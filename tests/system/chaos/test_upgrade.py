@@ -83,13 +83,14 @@ def test_three_managers_with_the_shop_a_token_and_scheduled_jobs() -> None:
             wait_for_a_run()
         assert operator.read(TASKS) == tasks
 
-        # CI deploys with the command that it has, and later with today's
-        for release in ("1", "2"):
-            operator.expect_any_release()
-            operator.write_release(release)
-            operator.expect_release(operator.do(f"{WITH_TOKEN} {DEPLOY}"), release)
-            operator.recovery.wait()
-            write_shoal_program(stage.shell.directory / "bin")
+        # CI is told to upgrade its command, and then deploys
+        operator.write_release("1")
+        operator.do(f"{WITH_TOKEN} {DEPLOY} 2>refusal; grep 'upgrade .shoal. to' refusal")
+        assert operator.read(TASKS) == tasks
+        write_shoal_program(stage.shell.directory / "bin")
+        operator.expect_any_release()
+        operator.expect_release(operator.do(f"{WITH_TOKEN} {DEPLOY}"), "1")
+        operator.recovery.wait()
         operator.do("shoal volume rehearse shop_data")
         operator.do("shoal status")
         wait_for_a_run()

@@ -180,12 +180,11 @@ def test_no_row_is_lost_and_no_task_is_replaced(tmp_path: Path) -> None:
             upgrade(stage.lab, node)
             swarm.do("within 60 all_nodes_are_ready")
             check_nothing_has_changed()
-        # the team's scripts run with the command that they have, and later with today's
-        for _ in range(2):
-            swarm.do(f"{DEPLOY} && {DEPLOY_FILES}")
-            project.deploy()
-            check_nothing_has_changed()
-            write_shoal_program(stage.shell.directory / "bin")
+        # the team's scripts stay as they are, and only get today's command
+        write_shoal_program(stage.shell.directory / "bin")
+        swarm.do(f"{DEPLOY} && {DEPLOY_FILES}")
+        project.deploy()
+        check_nothing_has_changed()
 
         swarm.do("shoal deploy --resolve-image never -c files.yaml files")
         check_nothing_has_changed()

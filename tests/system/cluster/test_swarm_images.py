@@ -115,10 +115,7 @@ def test_a_prune_or_a_removal_never_takes_a_tag_back_to_an_older_image():
     def load(node, mark):
         import_image(node.client, "app", archive(mark=mark))
         node.docker("tag", "app", f"known-{mark}")
-        wait_for(lambda: is_loaded(f"known-{mark}"), "the swarm knows the image")
-
-    def is_loaded(name):
-        return is_loaded(m1, name)
+        wait_for(lambda: is_loaded(m1, f"known-{mark}"), "the swarm knows the image")
 
     with running_lab(managers=1, workers=1) as lab:
         m1, w1 = lab.node("m1"), lab.node("w1")
@@ -126,7 +123,7 @@ def test_a_prune_or_a_removal_never_takes_a_tag_back_to_an_older_image():
         for mark, loss in (("two", "image prune --all --force"), ("three", "rmi app")):
             load(w1, mark)
             w1.docker(*loss.split())
-            wait_for(lambda: not is_loaded("app"), "the tag is lost")
+            wait_for(lambda: not is_loaded(m1, "app"), "the tag is lost")
             refusal = m1.docker("service", "create", "--detach", "app", check=False).stderr
             assert "no node has the newest image app:latest any more" in refusal
         m1.docker("tag", "app", "app")

@@ -37,11 +37,11 @@ IN_MESH = '"127.0.0.1:8080:80", "[::1]:8080:80"'
 IN_HOST_MODE = "{host_ip: 127.0.0.1, published: 8081, target: 80, mode: host}"
 
 
-def deploy(manager: LabNode, directory: Path, release: str, ports: str, checked: str = "shop-web"):
+def deploy(manager: LabNode, directory: Path, release: str, ports: str, *flags: str, checked: str = "shop-web"):
     file = directory / "compose.yaml"
     file.write_text(FILE % {"release": release, "ports": ports, "checked": checked})
-    words = ("stack", "deploy", "--resolve-image", "never", "--wait", "--timeout", "60s", "-c", str(file), "shop")
-    return manager.shoal(*words, check=False, timeout=90)
+    words = ("stack", "deploy", "--resolve-image", "never", "--wait", "--timeout", "60s", "-c", str(file))
+    return manager.shoal(*words, *flags, "shop", check=False, timeout=90)
 
 
 def page(node: LabNode, address: str, port: int = 8080) -> str:
@@ -72,9 +72,10 @@ def test_a_compose_file_runs_unchanged(tmp_path):
         for label, answer in (("127.0.0.1:8081", "one\n"), ("127.0.0.1:8081,127.0.0.1:8080", "")):
             manager.docker(*update, "--label-add", f"shoal.port-addresses={label}", "shop_web")
             wait_for(lambda answer=answer: page(worker, address_of(manager)) == answer, "the label applies")
-        failed = deploy(manager, tmp_path, "bad", IN_MESH)
-        assert (failed.returncode, "shop_migrate: " in failed.stderr) == (1, True)
+        # the file lacks those labels
+        failed = deploy(manager, tmp_path, "bad", IN_MESH, "--accept-losses")
+        assert (failed.returncode, "shop_migrate: " in failed.stderr) == (1, True), failed.stderr
         (container,) = worker.docker("ps", "--quiet", "--filter", "name=shop_web").stdout.split()
         assert "RELEASE=one" in json.loads(worker.docker("inspect", container).stdout)[0]["Config"]["Env"]
-        assert deploy(manager, tmp_path, "two", IN_MESH).returncode == 0
+        assert deploy(manager, tmp_path, "two", IN_MESH, "--accept-losses").returncode == 0
         wait_for(lambda: page(manager, "127.0.0.1") == "one\ntwo\n", "each migration has run once")

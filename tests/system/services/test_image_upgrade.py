@@ -63,9 +63,8 @@ def test_no_task_restarts_and_a_rollback_reaches_the_earlier_images(tmp_path):
 
         upgrade(lab, manager)
         wait_for(lambda: manager.ask("GET", "/nodes").status == 200 and all_are_well(manager), "it is back", 60)
-        for source in (old, new):
-            assert "warning" not in in_ci(source, "deploy")
-            assert tasks() == before
+        assert "warning" not in in_ci(new, "deploy")
+        assert tasks() == before
         in_ci(new, "rollback")
         manager.docker("service", "create", "--name", "later", "--init", "tool:1", "sleep", "9999")
         assert list(map(release_of, ("shop_pulled", "shop_inherited", "later"))) == ["first", "tool", "tool"]

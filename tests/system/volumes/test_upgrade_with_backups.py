@@ -1,11 +1,12 @@
 """The predecessor has saved a shared volume under one of its services. After the upgrade, the volume has it."""
 
+import functools
 import json
 
 import pytest
 
 from tests.system.lab import running_lab
-from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import PREVIOUS, all_are_well, shoal_of, source_of, upgrade
 from tests.system.swarm import get
 from tests.waiting import wait_for
 
@@ -15,16 +16,17 @@ pytestmark = pytest.mark.root
 def test_an_old_snapshot_is_found_under_its_volume_and_no_task_restarts(tmp_path):
     (tmp_path / "repository").mkdir()
     (secret := tmp_path / "backups.env").write_text(f"RESTIC_REPOSITORY={tmp_path}/repository\nRESTIC_PASSWORD=x\n")
-    with running_lab(3, 0, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+    old = source_of(PREVIOUS, tmp_path)
+    with running_lab(3, 0, environment={"PYTHONPATH": str(old)}) as lab:
         manager = lab.node("m1")
 
-        def deploy(*names):
+        def deploy(*names, shoal=manager.shoal):
             server = {"image": "busybox", "command": "sleep 1d", "init": True, "volumes": ["uploads:/uploads"]}
             services = dict.fromkeys(names, server | {"restart": "always"})
             (file := tmp_path / "compose.json").write_text(
                 json.dumps({"services": services, "volumes": {"uploads": {}}})
             )
-            manager.shoal("stack", "deploy", "--wait", "--prune", "-c", str(file), "--resolve-image", "never", "shop")
+            shoal("stack", "deploy", "--wait", "--prune", "-c", str(file), "--resolve-image", "never", "shop")
 
         def containers():
             return {each for node in lab.nodes for each in node.docker("ps", "-q").stdout.split()}
@@ -35,7 +37,7 @@ def test_an_old_snapshot_is_found_under_its_volume_and_no_task_restarts(tmp_path
 
         manager.docker("secret", "create", "backups", str(secret))
         manager.shoal("swarm", "update", "--backup-repository", "backups", "--backup-all")
-        deploy("web", "worker")
+        deploy("web", "worker", shoal=functools.partial(shoal_of, old, manager))
         manager.shoal("exec", "shop_web", "sh", "-c", "echo photo >/uploads/one")
         manager.shoal("volume", "backup", "shop_uploads", timeout=300)
         wait_for(lambda: len(containers()) == 2, "both run again")

@@ -1,5 +1,6 @@
 """Anonymous volumes and the files of images, on real disks."""
 
+import functools
 import itertools
 import json
 import uuid
@@ -7,7 +8,7 @@ import uuid
 import pytest
 
 from tests.system.lab import running_lab
-from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
+from tests.system.releases import PREVIOUS, all_are_well, shoal_of, source_of, upgrade
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
@@ -120,21 +121,22 @@ def test_a_snapshot_is_found_under_a_new_name_and_follows_a_later_image(node, de
 
 
 def test_an_upgrade_restarts_no_task_and_keeps_what_the_predecessor_has_started(tmp_path):
-    with running_lab(1, 1, environment={"PYTHONPATH": str(source_of(PREVIOUS, tmp_path))}) as lab:
+    old = source_of(PREVIOUS, tmp_path)
+    with running_lab(1, 1, environment={"PYTHONPATH": str(old)}) as lab:
         m1, w1 = lab.node("m1"), lab.node("w1")
 
-        def deploy(release):
+        def deploy(release, shoal=m1.shoal):
             server = {"image": f"app:{release}", "command": "sleep 1d", "init": True, "restart": "always"}
             services = {"queue": server | {"volumes": ["data:/w"], "deploy": QUICKLY}}
             (file := tmp_path / "compose.json").write_text(json.dumps({"services": services, "volumes": {"data": {}}}))
-            m1.shoal("stack", "deploy", "--wait", "-c", str(file), "--resolve-image", "never", "shop")
+            shoal("stack", "deploy", "--wait", "-c", str(file), "--resolve-image", "never", "shop")
 
         def tasks():
             return m1.docker("service", "ps", "--quiet", "shop_queue").stdout
 
         for host, release in itertools.product((m1, w1), "12"):
             build(host, f"app:{release}", f"mkdir /w; echo {release} >/w/page", "VOLUME /data")
-        deploy("1")
+        deploy("1", functools.partial(shoal_of, old, m1))
         m1.shoal("exec", "shop_queue", "sh", "-c", "echo order >/data/jobs")
         before = tasks()
         for host in (w1, m1):
