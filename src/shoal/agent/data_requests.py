@@ -22,28 +22,59 @@ from shoal.model.volumes.calls import (
     LookAtData,
     MountsCompared,
     OfferLeases,
+    PoolCall,
+    PromiseAge,
+    ReadPromise,
 )
 from shoal.rpc.relay import NodeEnd
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from shoal.agent.standby.lease import AskForPromise
+    from shoal.agent.standby.node_standby import NodeStandby
     from shoal.agent.volumes.moves import NodeMoves
 
 SWEEP_PERIOD_SECONDS = 600.0
 
 
 class DataRequests:
-    """`private` is a directory in memory that only root can read."""
+    """Args:
+    private: a directory in memory that only root can read.
+    ask_for_promise: calls the manager at an address.
+    promise_age_ns: answers for this node's manager, if it has one. Raises Unavailable.
+    """
 
-    def __init__(self, engine: RuncEngine, parts: NodeParts, private: Path) -> None:
+    def __init__(
+        self,
+        engine: RuncEngine,
+        parts: NodeParts,
+        private: Path,
+        ask_for_promise: AskForPromise,
+        promise_age_ns: Callable[[str], int],
+    ) -> None:
         self._engine = engine
         self._parts = parts
         self._private = private
+        self._ask_for_promise = ask_for_promise
+        self._promise_age_ns = promise_age_ns
         self._known_moves: NodeMoves | None = None
+        self._known_standby: NodeStandby | None = None
+        self._has_standby = asyncio.Event()
+        if engine.volumes.pool.exists:
+            # before any task is resumed, since that may need the pool's lease
+            self._standby()
 
     async def handle(self, end: NodeEnd, receive: Receive, call: DataCall) -> None:
         """Answer a request. Raises ShoalError."""
         if isinstance(call, OfferLeases | GrantLeases):
             await handle_leases(self._parts, end, receive)
+            return
+        if isinstance(call, ReadPromise):
+            await end.send(PromiseAge(age_ns=self._promise_age_ns(call.node_id)))
+            return
+        if isinstance(call, PoolCall):
+            await self._standby().handle(end, receive, call)
             return
         if isinstance(call, LookAtData):
             await end.send(await self._parts.stamps.sight(call))
@@ -86,6 +117,20 @@ class DataRequests:
                 await remove_abandoned_trials(self._engine, self._moves.places)
                 await self._moves.places.sweep()
             await asyncio.sleep(SWEEP_PERIOD_SECONDS)
+
+    async def keep_pool_lease(self) -> None:
+        await self._has_standby.wait()
+        await self._standby().run()
+
+    def _standby(self) -> NodeStandby:
+        if self._known_standby is None:
+            from shoal.agent.standby.node_standby import NodeStandby
+
+            staged = self._moves.places
+            self._known_standby = NodeStandby(self._engine, self._parts, staged, self._private, self._ask_for_promise)
+            self._parts.pool = self._known_standby
+            self._has_standby.set()
+        return self._known_standby
 
     @property
     def _moves(self) -> NodeMoves:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Callable, Collection, Sequence
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
 from typing import Protocol
 
 from shoal.agent.gates import StartGates
@@ -14,9 +17,11 @@ from shoal.agent.stamps import DataStamps
 from shoal.agent.stopping import StoppingTasks
 from shoal.engine.protocol import Engine
 from shoal.lib.clock import Clock
+from shoal.model.containers.container import Container
 from shoal.model.netstate import Connection, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachResponse
 from shoal.model.objects import NodeDescription, Revision, Task
+from shoal.model.specs import ServiceSpec
 
 # Tasks between the creation of their namespace and the start of their container: enough to keep every processor busy.
 # What they have mounted meanwhile slows down all starts.
@@ -55,6 +60,25 @@ class LocalNetworkDriver(Protocol):
         """Release a task's attachments, if any."""
 
 
+class TaskPool(Protocol):
+    """The node's pool, as tasks and backups use it."""
+
+    async def admit(self, task: Task, spec: ServiceSpec, container: Container) -> None:
+        """Put the new volumes and folders of a created container into the pool, as far as they belong there."""
+
+    async def bind_to_lease(self, container: Container, waiting: Callable[[], None]) -> None:
+        """Wait until the pool's lease lets a container start, if it needs that. Raises ShoalError."""
+
+    def has_lost_lease(self, container_id: str) -> bool:
+        """Whether the pool's lease has ended a container."""
+
+    async def has_together(self, sources: Collection[str]) -> bool:
+        """Whether one snapshot can have all these volumes and folders."""
+
+    def snapshot_for_backup(self, sources: Collection[str]) -> AbstractAsyncContextManager[Sequence[Path]]:
+        """Provide copies of one moment in the form of volumes' directories. Raises ShoalError, OSError."""
+
+
 class NodeParts:
     """What all tasks of a node share.
 
@@ -83,4 +107,6 @@ class NodeParts:
         self.stopping = StoppingTasks()
         self.gates = StartGates(engine, clock)
         self.stamps = DataStamps(engine, clock)
+        # set once the node has a pool, or is asked for one
+        self.pool: TaskPool | None = None
         self.start_permits = asyncio.Semaphore(STARTING_PER_CPU * (os.cpu_count() or 1))

@@ -72,6 +72,7 @@ MAX_RETRY_SECONDS = 8.0
 DATA_POLL_SECONDS = 1.0
 # a task that takes longer is waiting for a plugin or a server, and lets the next one begin
 MAX_PERMIT_SECONDS = 10.0
+POOL_LEASE_TEXT = "task: killed because its node reached neither a leader nor its standby node (--standby-failover)"
 SHUT_DOWN_TEXT = "task: stopped because its node was shut down"
 
 
@@ -272,6 +273,8 @@ class TaskRunner:
         else:
             # created before the daemon was killed, possibly before the status was recorded
             host_ports = self._settled_host_ports(container)
+        if parts.pool is not None:
+            await self._while_wanted(parts.pool.admit(self.task, self.revision.spec, container))
         if container.config.fillings:
             self._release_permit()
             await self._while_wanted(parts.engine.prepare_fillings(container.id))
@@ -294,6 +297,7 @@ class TaskRunner:
                 await self._while_wanted(self._parts.engine.streams.wait_for_client(container.id))
             # again, since the task before this one may have run until now
             await self._await_data()
+            await self._await_pool_lease(container)
             async with self._through_gates(container):
                 await self._acquire_start_permit()
                 await self._volumes.take_over(is_starting=True)
@@ -384,8 +388,10 @@ class TaskRunner:
         code = exit_status.code
         known = ContainerStatus(container_id=container_id, exit_code=code if code is not None else -1)
         has_lost_lease = self._parts.gates.has_run_out(self.task.id)
-        self._is_blameless = self._is_blameless or has_lost_lease
         text = EXPIRED_TEXT if has_lost_lease else exit_text(exit_status, is_unhealthy)
+        if self._parts.pool is not None and self._parts.pool.has_lost_lease(container_id):
+            has_lost_lease, text = True, POOL_LEASE_TEXT
+        self._is_blameless = self._is_blameless or has_lost_lease
         cause = "" if has_lost_lease else exit_cause(exit_status, is_unhealthy)
         container = self._find_container() if is_unhealthy else None
         output = failing_output(container.state.health) if container is not None else ""
@@ -474,6 +480,14 @@ class TaskRunner:
             if duration_ns:
                 await gates.arm(self.task.id, container.id)
             yield
+
+    async def _await_pool_lease(self, container: Container) -> None:
+        def waiting() -> None:
+            self._release_permit()
+            self._set(replace(self.status, message="waits for the leader to renew the lease of its node's pool"))
+
+        if self._parts.pool is not None:
+            await self._while_wanted(self._parts.pool.bind_to_lease(container, waiting))
 
     async def _acquire_start_permit(self) -> None:
         """Wait until no task with its slot or data is stopping here, unless the service lets them overlap."""

@@ -51,6 +51,7 @@ MODULES = {
         "history",
         "stacks",
         "releases",
+        "standby",
         "variables",
         "applications",
         "project_files",

@@ -22,6 +22,11 @@ class KeeperDeadlines:
         """Let a container run, and start, until then; or until a later time that it has. Raises ShoalError."""
         await self._request(container_id, kill_at=at_seconds)
 
+    async def end_lease(self, container_id: str) -> None:
+        """Take `kill_at` back. Raises ShoalError."""
+        if "error" in await self._keeper.request("end-lease", repeat=True, id=container_id):
+            raise Conflict(self._keeper.outdated_text("automatic failovers"))
+
     async def thaw_at(self, container_id: str, at_seconds: float | None) -> None:
         """End a pause then, or as soon as this daemon dies; with None, no longer. Raises ShoalError."""
         file, text = thaw_command(self._host(), self._cgroup_of(container_id))

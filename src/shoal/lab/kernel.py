@@ -181,8 +181,12 @@ def is_mounted(path: Path) -> bool:
 
 def unmount_under(root: Path, keep: Path | None = None) -> None:
     """Unmount everything at and below a path except `keep`, the innermost mounts first."""
-    points = [line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()]
-    below = [point for point in points if point == str(root) or point.startswith(f"{root}/")]
+    mounts = [line.split() for line in Path("/proc/self/mountinfo").read_text().splitlines()]
+    devices_and_points = [(mount[2], mount[4]) for mount in mounts]
+    inside = [(device, point) for device, point in devices_and_points if f"{point}/".startswith(f"{root}/")]
+    # a node's pool is also mounted at the folders of projects, which are elsewhere
+    pools = {device for device, point in inside if point.endswith("/pool/mount")}
+    below = [point for device, point in devices_and_points if device in pools or (device, point) in inside]
     for point in sorted(below, key=len, reverse=True):
         if Path(point) != keep:
             run("umount", "-l", point, check=False)

@@ -21,6 +21,20 @@ def mounts_below(root: Path, mountinfo: str, filesystem: str = "") -> list[Path]
     return [Path(place) for place in reversed(places) if place.startswith(f"{root}/")]
 
 
+def mount_roots(mountinfo: str, filesystem: str) -> dict[Path, str]:
+    """Return for each mount of a type which directory of its filesystem it shows."""
+    lines = (line for line in mountinfo.split("\n") if line.partition(" - ")[2].startswith(f"{filesystem} "))
+    return {Path(_place(line)): line.split(" ")[3] for line in lines}
+
+
+def source_of_mount(place: str, mountinfo: str) -> str:
+    """Return the device that is mounted at a place, empty if none is."""
+    sources = [
+        line.partition(" - ")[2].split(" ")[1] for line in mountinfo.split("\n") if line and _place(line) == place
+    ]
+    return sources[-1] if sources else ""
+
+
 def filesystem_of(path: Path, mountinfo: str) -> str:
     """Return the type of the filesystem that has a path without links, empty if it isn't listed."""
     above = [line for line in mountinfo.split("\n") if line and path.is_relative_to(_place(line))]

@@ -12,6 +12,7 @@ from typing import Any
 from shoal.core.cluster.recovery import is_rehearsal
 from shoal.core.confinement import may_hold
 from shoal.core.settings.service import BACKUP_REPOSITORY, FAILOVER, PRIMARY, QUORUM
+from shoal.core.settings.swarm import STANDBY, STANDBY_FAILOVER
 from shoal.core.status.loops import plan_loop_failures
 from shoal.errors import NotLeader
 from shoal.lib.clock import Clock
@@ -54,6 +55,7 @@ from shoal.model.members import MEMBERS, PRIMARIES
 from shoal.model.objects import Cluster, Node, Record, Revision, Service
 from shoal.model.states import Availability
 from shoal.model.volumes.moves import MOVES
+from shoal.model.volumes.standby import NODE_POOLS
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -84,6 +86,13 @@ def _calls_for_leases(value: object) -> bool:
     return isinstance(value, Revision) and bool(FAILOVER.of(value.spec.labels))
 
 
+def _calls_for_standby(value: object) -> bool:
+    has_label = isinstance(value, Cluster) and any(
+        each.is_set(value.spec.labels) for each in (STANDBY, STANDBY_FAILOVER)
+    )
+    return has_label or (isinstance(value, Record) and value.topic == NODE_POOLS.topic)
+
+
 def _calls_for_folders(value: object) -> bool:
     container = value.spec.task_template.container_spec if isinstance(value, Service) else None
     return container is not None and any(key.startswith(LABEL_PREFIX) for key in container.labels)
@@ -95,6 +104,7 @@ LAZY_LOOPS = {
     "moves": ("shoal.manager.volumes.moves:Moves", (Node, Record), _calls_for_moves),
     "backups": ("shoal.manager.backups.loop:Backups", (Service, Cluster, Record), _calls_for_backups),
     "leases": ("shoal.manager.volumes.leases:Leases", (Revision,), _calls_for_leases),
+    "standby": ("shoal.manager.standby.loop:Standbys", (Cluster, Record), _calls_for_standby),
     "folders": ("shoal.manager.deployments.folders:Folders", (Service,), _calls_for_folders),
 }
 

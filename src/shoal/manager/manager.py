@@ -31,6 +31,7 @@ from shoal.manager.migrations import migrate_at_election
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.sessions.session import max_silence_seconds
 from shoal.manager.sessions.streams import NodeStreams
+from shoal.manager.standby.promises import Promises
 from shoal.manager.status.majority import MajorityWatch
 from shoal.manager.status.own_disk import OwnDiskAlarm
 from shoal.manager.status.task_output import read_output
@@ -90,6 +91,7 @@ class Manager:
         outside: ExternalCalls | None = None,
     ) -> None:
         self._clock = clock
+        self.promises = Promises(clock)
         self._ids = ids
         self._open_raft = open_raft
         self.dialer = dialer

@@ -63,6 +63,8 @@ class Snapshot(Struct):
     run: str = ""
     swarm_id: str = ""
     run_size: int = 0
+    # for a snapshot in a pool: what it is for, and which node has it
+    pool: str = ""
 
 
 class Rehearsal(Struct):

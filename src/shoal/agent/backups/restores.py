@@ -21,7 +21,6 @@ from shoal.engine.volumes.transfer.folders import HostFolders, copy_name
 from shoal.engine.volumes.transfer.merging import Merge
 from shoal.errors import Conflict, NotFound
 from shoal.language.texts import size_text
-from shoal.lib.disk.trees import remove_tree
 from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.backups import DUMP
 from shoal.model.volumes import calls
@@ -116,7 +115,7 @@ class NodeRestores:
 
     async def _empty_copy(self, move_id: str, volume: str) -> Path:
         directory = self._places.of_move(move_id) / copy_name(volume)
-        await in_own_thread(remove_tree, directory)
+        await in_own_thread(self._places.staging_area.remove, directory)
         directory.mkdir()
         return directory
 

@@ -120,9 +120,13 @@ class NodeBackups:
             for directory in directories:
                 (directory / DATA).mkdir(parents=True)
             warning = ""
-            if kind == FILES and call.consistency != STOP:
+            pool = self._parts.pool if kind == FILES else None
+            is_pooled = pool is not None and await pool.has_together(names)
+            if kind == FILES and (call.consistency != STOP or is_pooled):
                 warning = await space.enter_async_context(saved_memory(self._engine, names))
-            if is_live:
+            if pool is not None and is_pooled:
+                directories = list(await space.enter_async_context(pool.snapshot_for_backup(names)))
+            elif is_live:
                 directories = [await self._live(*each) for each in zip(names, directories, strict=True)]
             elif kind == FILES:
                 self._meter.begin("looking for disk space")

@@ -127,7 +127,7 @@ class NodeMoves:
         return calls.Measured(size_bytes=sum(sizes), labels={each.name: each.labels for each in volumes})
 
     async def _check_target(self, call: calls.CheckTarget) -> None:
-        if not call.is_import:
+        if not call.is_import and not call.is_from_pool:
             require("restic" if call.is_restore else "rsync")
         for name in {each.name for each in self._engine.volumes.local()}.intersection(call.volumes):
             if not call.is_restore:
@@ -173,7 +173,7 @@ class NodeMoves:
         if self._switch.has_arrived(call.move_id, call.volume):
             return calls.Receiving(is_adopted=True)
         directory = self._copy_of(call.move_id, call.volume)
-        await in_own_thread(flush, directory)
+        await in_own_thread(flush, directory / DATA)
         has_links = self._has_links.setdefault(call.move_id, {})
         if call.volume not in has_links:
             has_links[call.volume] = (await in_own_thread(usage_of, directory / DATA)).has_links

@@ -14,7 +14,6 @@ from shoal.engine.volumes.transfer.staging import SPARE_BYTES, StagingArea
 from shoal.errors import Conflict
 from shoal.language.texts import size_text
 from shoal.lib.clock import Clock
-from shoal.lib.disk.trees import remove_tree
 from shoal.lib.threads import in_own_thread, uninterrupted
 
 _log = structlog.get_logger(__name__)
@@ -47,7 +46,7 @@ class StagedCopies:
     async def release(self, move_id: str) -> None:
         """Remove what is left of a move's copies."""
         if (place := self._of_moves.pop(move_id, None)) is not None:
-            await _remove(place)
+            await self._remove(place)
 
     @contextlib.asynccontextmanager
     async def for_backup(self) -> AsyncIterator[Path]:
@@ -57,7 +56,7 @@ class StagedCopies:
             yield place
         finally:
             self._of_backups.discard(place)
-            await uninterrupted(_remove(place))
+            await uninterrupted(self._remove(place))
 
     @contextlib.asynccontextmanager
     async def reserving(self, size_bytes: int, otherwise: str) -> AsyncIterator[None]:
@@ -102,7 +101,7 @@ class StagedCopies:
     async def sweep(self) -> None:
         """Remove what an earlier daemon has left unfinished, and old copies whose day is over."""
         for place in set(self.staging_area.unfinished()) - {*self._of_moves.values(), *self._of_backups}:
-            await _remove(place)
+            await self._remove(place)
         try:
             await in_own_thread(self.staging_area.remove_expired, self._clock.now_ns())
         except OSError as error:
@@ -112,10 +111,9 @@ class StagedCopies:
         """Return the directory for restic's own files."""
         return await asyncio.to_thread(self.staging_area.part, "restic")
 
-
-async def _remove(place: Path) -> None:
-    try:
-        await in_own_thread(remove_tree, place)
-    except OSError as error:
-        # the next sweep tries again
-        _log.warning("cannot remove an unfinished copy", path=str(place), reason=str(error))
+    async def _remove(self, place: Path) -> None:
+        try:
+            await in_own_thread(self.staging_area.remove, place)
+        except OSError as error:
+            # the next sweep tries again
+            _log.warning("cannot remove an unfinished copy", path=str(place), reason=str(error))

@@ -92,6 +92,8 @@ class VolumeSwitch:
             if not is_folder(name) or not await asyncio.to_thread(_settle_single_file, copy):
                 await asyncio.to_thread(self._label, copy, call)
         await in_own_thread(flush, place / copy_name(names[0]))
+        if self._staging_area.pool.is_mounted:
+            await in_own_thread(flush, self._staging_area.pool.mount)
 
     async def _replace(self, name: str, old: Path, call: calls.AdoptCopies) -> None:
         copy = self._places.of_move(call.move_id) / copy_name(name)

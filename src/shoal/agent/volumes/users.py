@@ -9,9 +9,9 @@ from pathlib import Path
 
 from shoal.core.containers.volume import data_of
 from shoal.core.services.data_sources import is_folder, overlap
+from shoal.engine.pool_places import foreign_mounts_below
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound
-from shoal.lib.mounts import mounts_below, read_mountinfo
 from shoal.model.containers.container import TASK_ID_LABEL, Container, RunStatus
 from shoal.model.containers.volume import Volume
 
@@ -25,7 +25,7 @@ def plain_volume(engine: Engine, name: str) -> Volume:
     volume = next((each for each in engine.volumes.local() if each.name == name), None)
     if volume is None:
         raise NotFound(f"{socket.gethostname()} has no volume {name}")
-    if volume.options or mounts_below(Path(volume.mountpoint).parent.resolve(), read_mountinfo()):
+    if volume.options or foreign_mounts_below(Path(volume.mountpoint).parent.resolve()):
         raise Conflict(
             f"volume {name} on {socket.gethostname()} is mounted from elsewhere, so its data is not Shoal's to move, "
             "back up or replace"

@@ -14,10 +14,11 @@ from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_majority, has_members, ready_members, reason_to_keep_any
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.settings.service import PRIMARY
+from shoal.core.standby.findings import Protection, protection_of
 from shoal.core.status.host_failures import host_failures
 from shoal.core.status.planned import is_maintained
 from shoal.lib.json_types import Json
-from shoal.lib.units import format_time
+from shoal.lib.units import SECOND_NS, format_time
 from shoal.manager.lookup import find_node
 from shoal.model.objects import Service, node_name
 from shoal.model.tokens import ADMIN, VIEW
@@ -45,7 +46,7 @@ def _members_view(view: View, service: Service) -> Json:
 
 async def failures(request: web.Request) -> web.Response:
     view = await read_view(request)
-    holder_id = holder_of(view).node_id
+    holder_id, now_ns = holder_of(view).node_id, require_manager(request).store.clock.now_ns()
     return json_response(
         [
             {
@@ -60,13 +61,25 @@ async def failures(request: web.Request) -> web.Response:
                         "Service": item.service.spec.name,
                         "Data": item.name,
                         "LastBackup": format_time(item.saved_at_ns) if item.saved_at_ns else None,
+                        "Standby": _protection_view(protection_of(view, item.name, item.node_id, now_ns)),
                     }
                     for item in each.loses
                 ],
             }
-            for each in host_failures(view, require_manager(request).store.clock.now_ns())
+            for each in host_failures(view, now_ns)
         ]
     )
+
+
+def _protection_view(protection: Protection | None) -> Json | None:
+    if protection is None:
+        return None
+    return {
+        "Node": protection.standby,
+        "LostSeconds": round(protection.lost_ns / SECOND_NS),
+        "Obstacle": protection.obstacle,
+        "IsAutomatic": protection.is_automatic,
+    }
 
 
 async def prepare_restart(request: web.Request) -> web.Response:

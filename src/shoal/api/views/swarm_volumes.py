@@ -84,7 +84,8 @@ def snapshot_view(snapshot: Snapshot) -> Json:
 
 def listed_snapshot_view(snapshot: Snapshot, own_swarm_id: str) -> Json:
     """Return a snapshot of a repository, which other swarms may use too."""
-    return snapshot_view(snapshot) | {"OtherSwarm": "" if snapshot.swarm_id == own_swarm_id else snapshot.swarm_id}
+    other_swarm = "" if snapshot.swarm_id == own_swarm_id else snapshot.swarm_id
+    return snapshot_view(snapshot) | {"OtherSwarm": other_swarm, "Pool": snapshot.pool}
 
 
 def backup_view(key: str, state: BackupState, progress: Mapping[str, Progress]) -> Json:

@@ -129,6 +129,8 @@ def list_snapshots(name: str, format: str | None, node: str | None, repository: 
     snapshots = client.get("/shoal/snapshots", query)
     if format not in (None, "", "table") or any(item.get("OtherSwarm") for item in snapshots):
         shown.append(Column("OtherSwarm", "OTHER SWARM", lambda item: item.get("OtherSwarm", "")))
+    if format not in (None, "", "table") or any(item.get("Pool") for item in snapshots):
+        shown.append(Column("Pool", "IN A POOL", lambda item: item.get("Pool", "")))
     print_list(shown, snapshots, format)
 
 

@@ -37,6 +37,7 @@ node = LazyGroup(
             "shoal.cli.volumes.moves:drain",
             "Move a node's tasks, and the volumes of stateful ones, to other nodes",
         ),
+        "failover": ("shoal.cli.volumes.standby:failover", "Restore all data of a lost node from its standby copies"),
         "inspect": (f"{_HERE}:inspect", "Show node details"),
         "links": (f"{_HERE}_links:links", "Show the round trip, loss and state of the links between nodes"),
         "ls": (f"{_HERE}:list_nodes", "List the nodes of the swarm"),

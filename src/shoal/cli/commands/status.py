@@ -114,15 +114,24 @@ def _loss_text(host: Json) -> str:
         lines.append(f"service {first} stops: {reason}" + (f" (also {', '.join(others)})" if others else ""))
     # several services may write to one volume
     for each in {each["Data"]: each for each in host["Loses"]}.values():
-        saved = (
-            f"except for its backup of {time_text(each['LastBackup'])}" if each["LastBackup"] else "and has no backup"
-        )
-        lines.append(f"{each['Data']} of service {each['Service']} is lost, {saved}")
+        lines.append(f"{each['Data']} of service {each['Service']} {_fate_of_data(each)}")
     if host.get("StrandsVisitors"):
         lines = lines or ["all services go on, and no data is lost"]
         lines.append("visitors whom DNS sends there get no answer: no floating address would move to another node")
     name = host["Hostname"] + (" (holds the floating address)" if host["HoldsAddress"] else "")
     return "\n".join(f"  {name}: {line}" for line in lines or ["everything goes on, and no data is lost"])
+
+
+def _fate_of_data(item: Json) -> str:
+    standby = item.get("Standby")
+    if standby and not standby["Obstacle"]:
+        who = "by itself" if standby["IsAutomatic"] else "with shoal node failover"
+        return f"loses up to {standby['LostSeconds']} s of writes: it fails over to {standby['Node']} {who}"
+    saved = f"except for its backup of {time_text(item['LastBackup'])}" if item["LastBackup"] else "and has no backup"
+    refused = (
+        f"; {standby['Node']} has a standby copy, but a failover would fail: {standby['Obstacle']}" if standby else ""
+    )
+    return f"is lost, {saved}{refused}"
 
 
 @command("test-notify", "", "Send a test message to the swarm's webhook")

@@ -21,7 +21,7 @@ from shoal.client.connection import Client, RemoteError
 from shoal.client.exchange import CHUNK_BYTES
 from shoal.core.settings.service import HTTPS_TRAEFIK
 from shoal.core.settings.setting import Setting
-from shoal.core.settings.swarm import ENCRYPT_NETWORKS, SWARM, SWARM_KEEP, SWARM_REPOSITORY
+from shoal.core.settings.swarm import ENCRYPT_NETWORKS, STANDBY, STANDBY_FAILOVER, SWARM, SWARM_KEEP, SWARM_REPOSITORY
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.values import parse_external_ca, parse_int, parse_node_address, parse_positive_duration, parse_uint
 from shoal.lib.files import write_stream
@@ -302,10 +302,19 @@ def update(**given: Any) -> None:
         click.echo(click.get_current_context().get_help())
         return
     client = connect()
+    restarts = None
+    if given[STANDBY.key] is not None or given[STANDBY_FAILOVER.key] is not None:
+        from shoal.cli.volumes import standby
+
+        restarts = standby.check_switch(client, _change_spec({}, given)["Labels"])
     query = {"rotateNetworkKeys": given["rotate_network_keys"] or None}
     found = client.change("/swarm", lambda spec: _change_spec(spec, given), query, always=True)
     was_locked = (found["Spec"].get("EncryptionConfig") or {}).get("AutoLockManagers")
     click.echo("Swarm updated.")
+    if restarts is not None:
+        standby.print_switch(client, restarts)
+    if STANDBY_FAILOVER.of(SWARM.to_store(_change_spec({"Labels": {}}, given)["Labels"])):
+        standby.print_automatic_failover(given[STANDBY_FAILOVER.key])
     if given["autolock"] and not was_locked:
         _print_unlock_key(client)
     if given["traefik_labels"]:

@@ -21,6 +21,7 @@ START_SECONDS = 300.0
 INSTALL = Path(__file__).with_name("install.sh")
 # what the package recommends: the program, its package for apt and for dnf, and what needs it
 COMPANIONS = {
+    ("btrfs", "btrfs-progs", "btrfs-progs"): "standby copies",
     ("haproxy", "haproxy", "haproxy"): "HTTPS routes (2.6 or later)",
     ("ip", "iproute2", "iproute"): "labs",
     ("iptables", "iptables", "iptables-nft"): "published ports beside a firewall of iptables",

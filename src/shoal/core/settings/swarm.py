@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
+from collections.abc import Mapping
 
 from shoal.core.settings import values
 from shoal.core.settings.setting import Setting, Table
@@ -67,6 +68,10 @@ SWARM_SCHEDULE = Setting(SWARM, "shoal.backup.schedule", str, "none", "--backup-
     'Back up at these times instead of 03:00 UTC ("30 1 * * *", @hourly)', unset="")
 SWARM_KEEP = Setting(SWARM, "shoal.backup.keep", values.retention, "7d,4w,6m", "--backup-keep list",
     "Backups to keep, unless a service says otherwise", lazy=True)
+STANDBY: Setting[bool | None] = Setting(SWARM, "shoal.standby", switch, "auto", "--standby",
+    "Keep a copy of all data on a second node, seconds old (auto: only with --standby-failover)", unset=None)
+STANDBY_FAILOVER = Setting(SWARM, "shoal.standby.failover", duration_ns("10s", "1h"), "never",
+    "--standby-failover duration", "Fail a lost node over to its standby copies after this time", unset=0)
 NOTIFY = Setting(SWARM, "shoal.notify", _receiver, "none", "--notify string",
     "Where alerts go: json:, slack:, ntfy: or apprise:, and a secret with the URL", unset=("", ""))
 NOTIFY_AFTER = Setting(SWARM, "shoal.notify.after", duration_ns("1s", "24h"), "1m", "--notify-after duration",
@@ -94,3 +99,8 @@ TRUSTED_PROXIES = Setting(SWARM, "shoal.trusted-proxies", values.subnets, "none"
 TRAEFIK_LABELS = Setting(SWARM, "shoal.traefik-labels", switch, "false", "--traefik-labels",
     "Make routes of the labels that services have for Traefik")
 # fmt: on
+
+
+def has_standby_copies(labels: Mapping[str, str]) -> bool:
+    chosen = STANDBY.of(labels)
+    return bool(STANDBY_FAILOVER.of(labels)) if chosen is None else chosen

@@ -21,7 +21,7 @@ from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import NodeInfo, survey
 from shoal.core.placement.requests import request_for
 from shoal.core.routes.labels import routing_of
-from shoal.core.services.data_sources import has_one_slot
+from shoal.core.services.data_sources import has_one_slot, is_part_of, mounted_data
 from shoal.core.services.defaults import is_job, restart_policy, wanted_replicas
 from shoal.core.settings.service import (
     DEPENDS_ON,
@@ -29,6 +29,7 @@ from shoal.core.settings.service import (
     STATEFUL,
 )
 from shoal.core.settings.swarm import ADDRESS, ADDRESS_JOB
+from shoal.core.standby.failover import standbys_of
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct, replace
@@ -138,11 +139,14 @@ def _reason_to_stop(view: SwarmView, service: Service, task: Task, costs_majorit
         keeps_majority = 2 * _members_elsewhere(view, service, task.node_id) > wanted_replicas(service)
         return "" if keeps_majority else "it loses its majority"
     homes = Homes(view)
+    copied = [source for standby in standbys_of(view, task.node_id) for source in standby.sources]
     group = Companions(view, homes).group_of(service)
     # services that share a volume stay together, so if one waits, all do
     for companion in group or [service]:
         as_mounted = replace(companion, spec=mounted_spec(view, companion.spec))
         if homes.waits(as_mounted, task.slot) and not FAILOVER.of(companion.spec.labels):
+            if any(is_part_of(name, copied) for name in mounted_data(as_mounted.spec, companion.id, task.slot)):
+                return "it waits for a failover"
             if group or has_one_slot(spec):
                 return "it waits for its data"
             return f"its replica {task.slot} waits for its data"

@@ -26,6 +26,7 @@ from shoal.core.routes.findings import CertificateStatus
 from shoal.core.schedule.proposals import Proposals
 from shoal.core.services.public_ports import exposure_findings
 from shoal.core.settings.service import ONE_OFF
+from shoal.core.standby.findings import standby_findings
 from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.floating_address import address_findings
 from shoal.core.status.hidden_sites import hidden_site_findings
@@ -89,6 +90,7 @@ def survey(
         "data without backups": lambda: unprotected_findings(view),
         "drains": lambda: drain_findings(view),
         "moves": lambda: move_findings(view, now_ns),
+        "standby copies": lambda: standby_findings(view, now_ns),
         "backups": lambda: backup_findings(view, wall_ns),
         "the swarm's schedule": lambda: swarm_schedule_findings(view),
         "rehearsals": lambda: rehearsal_findings(view),

@@ -18,6 +18,7 @@ from shoal.core.pruning.images import DiskUse
 from shoal.daemon.host.filesystem_probe import FilesystemProbe
 from shoal.engine.full_disk import largest_users
 from shoal.engine.images.task_images import disk_use_of
+from shoal.engine.pool_places import PoolPlaces
 from shoal.lib.disk_space import lacks_space, make_spares, refusal
 from shoal.lib.supervise import gather
 from shoal.lib.threads import in_own_thread
@@ -117,7 +118,14 @@ class DiskWatch:
                 await asyncio.sleep(CHECK_SECONDS)
                 await work()
 
-        await gather(repeat(self._tidy), repeat(self._find_filesystems), repeat(self.check))
+        await gather(repeat(self._tidy), repeat(self._find_filesystems), repeat(self.check), repeat(self._watch_pool))
+
+    async def _watch_pool(self) -> None:
+        places = PoolPlaces(self._data_root)
+        if await in_own_thread(places.image.exists):
+            from shoal.engine.volumes.pool.watch import watch_pool
+
+            await watch_pool(places)
 
     async def check(self, must_write: bool = False) -> None:
         """Check once. `must_write`: even if the last test with a write was only a moment ago."""

@@ -23,6 +23,7 @@ from shoal.core.images.copies import is_asked_for
 from shoal.core.images.lending import names_needed, nodes_to_ask, requested_name
 from shoal.core.images.shared import holders, images_by_digest
 from shoal.core.images.tags import digests_for, find_images
+from shoal.core.standby.copies import standby_services
 from shoal.engine.images.formats import OCI_MANIFEST, Blob, Manifest, parse_manifest, sha256
 from shoal.engine.protocol import Images
 from shoal.errors import InvalidArgument, NotFound, ShoalError, Unavailable
@@ -203,7 +204,8 @@ class ImageRegistry:
         tasks = (task for task in chain(view.tasks_of_node(node_id), upcoming) if task.is_wanted and not task.container)
         of_tasks = (needs(view.revision_of(task).spec, task.known_images) for task in tasks)
         updated = filter(None, (upcoming_service(view, task) for task in view.tasks_of_node(node_id)))
-        arriving = (needs(service.spec, ()) for service in chain(updated, arriving_services(view, node_id)))
+        coming = chain(arriving_services(view, node_id), standby_services(view, node_id))
+        arriving = (needs(service.spec, ()) for service in chain(updated, coming))
         return any(image in needed for needed in chain(of_tasks, arriving)) or is_asked_for(view, node_id, image)
 
     def _holders(self, image: str) -> list[Node]:

@@ -52,6 +52,7 @@ ATTACH_PATH = "/attachments"
 RELEASE_PATH = "/attachments/release"
 SUBNETS_PATH = "/subnets"
 NEEDED_VOLUMES_PATH = "/volumes/needed"
+PROMISE_PATH = "/standby/promise"
 
 
 def make_node_port(manager: Manager, cluster_id: str, api: web.Application, images: ImageRegistry) -> NodePort:
@@ -74,6 +75,7 @@ def make_node_port(manager: Manager, cluster_id: str, api: web.Application, imag
         PortRoute("POST", RELEASE_PATH, Admits.NODES, handlers.release),
         PortRoute("POST", SUBNETS_PATH, Admits.NODES, handlers.subnets),
         PortRoute("POST", NEEDED_VOLUMES_PATH, Admits.NODES, handlers.needed_volumes),
+        PortRoute("POST", PROMISE_PATH, Admits.NODES, handlers.promise),
         PortRoute("GET", SESSION_PATH, Admits.NODES, handlers.session),
         PortRoute("GET", STREAM_PATH, Admits.NODES, handlers.stream),
         PortRoute("GET", MANIFEST_PATH, Admits.NODES, handlers.image_manifest),
@@ -175,6 +177,10 @@ class _Handlers:
 
     async def needed_volumes(self, _request: web.Request, identity: Identity | None) -> web.Response:
         return reply(await find_needed_volumes(self._manager, required(identity).node_id))
+
+    async def promise(self, _request: web.Request, identity: Identity | None) -> web.Response:
+        self._manager.promises.give(required(identity).node_id)
+        return reply(Acknowledged())
 
     async def hello(self, _request: web.Request, _identity: Identity | None) -> web.Response:
         return reply(self._manager.transport.hello)

@@ -26,6 +26,7 @@ from shoal.agent.swarm_images import SwarmImages
 from shoal.agent.worker import Worker
 from shoal.core.pruning.protected import NodeTasks
 from shoal.daemon.host.layout import SwarmMembership
+from shoal.daemon.node_port.routes import PROMISE_PATH
 from shoal.daemon.settings.addresses import data_path_host
 from shoal.daemon.swarm.certificate_renewal import CertificateRenewal
 from shoal.daemon.swarm.joined_state import JoinedState
@@ -44,6 +45,7 @@ from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL, RunStatus
 from shoal.model.events import Event
 from shoal.model.messages import Assignments, EndSession, NodeChanged, OpenSession
+from shoal.model.node_port import Acknowledged
 from shoal.model.objects import Node, NodeDescription
 from shoal.model.relay import ReachManager
 from shoal.model.states import Role
@@ -165,7 +167,9 @@ class JoinedNode:
         )
         assert self._database is not None, "`start` has opened it"
         self._worker = Worker(parts, self._database)
-        data = DataRequests(runtime.engine, parts, runtime.layout.exec_root)
+        data = DataRequests(
+            runtime.engine, parts, runtime.layout.exec_root, self._ask_for_promise, self._promise_age_ns
+        )
         monitoring = runtime.monitoring
         read_usage, read_log = (monitoring.usage.handle, monitoring.read_route_log) if monitoring else (None, None)
         read_paths = monitoring.paths.read if monitoring else None
@@ -184,6 +188,7 @@ class JoinedNode:
             asyncio.create_task(supervise("certificate", self._renewal.run), name="certificate"),
             asyncio.create_task(supervise("holdings", self._follow_holdings), name="holdings"),
             asyncio.create_task(supervise("copies of volumes", data.sweep), name="copies of volumes"),
+            asyncio.create_task(supervise("pool", data.keep_pool_lease), name="pool"),
             asyncio.create_task(supervise("node changes", self._follow_changes), name="node changes"),
             asyncio.create_task(supervise("address", self.manager_host.follow_address), name="address"),
         ]
@@ -193,6 +198,14 @@ class JoinedNode:
                 "presence": partial(monitoring.presence.run, node_id),
             }
             self._tasks += [asyncio.create_task(supervise(name, run), name=name) for name, run in recorders.items()]
+
+    async def _ask_for_promise(self, address: str) -> None:
+        await self.dialer.call(address, PROMISE_PATH, Acknowledged(), Acknowledged)
+
+    def _promise_age_ns(self, node_id: str) -> int:
+        if self.manager is None:
+            raise Unavailable("this node is no manager any more, and doesn't know what it has promised")
+        return self.manager.promises.age_ns(node_id)
 
     async def _reach_manager(self, call: ReachManager) -> None:
         from shoal.daemon.swarm.port_move import reach_manager

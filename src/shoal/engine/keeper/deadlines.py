@@ -50,6 +50,11 @@ class Deadlines:
             self._thaws[container_id], self._pausers[container_id] = message["thaw"], client
         self._save()
 
+    def end_lease(self, container_id: str) -> None:
+        """Let a container run without a lease."""
+        if self._kills.pop(container_id, None) is not None:
+            self._save()
+
     def has_run_out(self, container_id: str) -> bool:
         """Whether a container had a lease, and must not run any more."""
         return container_id in self._kills and self._kills[container_id] <= _now()

@@ -419,6 +419,9 @@ class Keeper:
         elif operation == "deadline":
             self._deadlines.set(message, descriptor)
             self._send(descriptor, {"seq": seq})
+        elif operation == "end-lease":
+            self._deadlines.end_lease(str(message["id"]))
+            self._send(descriptor, {"seq": seq})
         elif operation == "shutdown":
             busy = len(self._containers) + len(self._exits.unwritten)
             self._stopping = busy == 0

@@ -19,13 +19,13 @@ import msgspec
 import structlog
 
 from shoal.core.containers.volume import check_volume, mount_command, options_text, server_of
+from shoal.engine.pool_places import PoolPlaces, foreign_mounts_below
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.disk import syscalls
 from shoal.lib.disk.set_aside import read_records, set_aside, setting_aside
 from shoal.lib.disk.trees import remove_tree, size_of_tree
 from shoal.lib.files import sync_directory, write_atomically
-from shoal.lib.mounts import mounts_below, read_mountinfo
 from shoal.model.base import replace
 from shoal.model.containers.volume import Volume
 
@@ -51,18 +51,34 @@ class LocalVolumes:
     def __init__(self, root: Path, clock: Clock) -> None:
         self._root = root
         self.copies_root = root / COPIES
+        self.pool = PoolPlaces(root.parent)
         self._clock = clock
         self._known: dict[str, Volume] = {}
 
     def start_up(self) -> None:
         """Load the records and remove incomplete volumes."""
+        if self.pool.exists:
+            self._open_pool()
         for directory in sorted(self._root.iterdir()):
             if directory.name.startswith(REMOVED):
                 with setting_aside(directory):
+                    self._delete_pooled_data(directory)
                     self.unmount(directory.name)
                     remove_tree(directory)
             elif directory.name != COPIES:
                 self._load(directory)
+
+    def _open_pool(self) -> None:
+        from shoal.engine.volumes.pool.pool_file import PoolFile
+
+        try:
+            PoolFile(self.pool).open()
+        except (ShoalError, OSError) as error:
+            _log.error("cannot mount the pool: containers with data in it can't start", reason=str(error))
+
+    def _delete_pooled_data(self, directory: Path) -> None:
+        if self.pool.is_mounted:
+            self.pool.delete_below(directory)
 
     def _load(self, directory: Path) -> None:
         """Read a volume. Data is never moved: if its record is damaged, it is a volume without options."""
@@ -146,6 +162,7 @@ class LocalVolumes:
         """
         volume, path = self.get(name), self.path(name)
         path.mkdir(exist_ok=True, mode=0o755)
+        self.pool.require(path)
         if volume.options and not self._mounts(name):
             _mount(volume, path)
         return path
@@ -162,7 +179,7 @@ class LocalVolumes:
 
     def _mounts(self, name: str) -> Sequence[Path]:
         # `Path.is_mount` misses a directory that is bound from the same filesystem
-        return mounts_below((self._root / name).resolve(), read_mountinfo())
+        return foreign_mounts_below((self._root / name).resolve())
 
     def remove(self, name: str) -> None:
         """Remove a volume and its data. Raises NotFound, or ShoalError if its mount is busy."""
@@ -179,6 +196,7 @@ class LocalVolumes:
         sync_directory(self._root)
         del self._known[name]
         with setting_aside(gone):
+            self._delete_pooled_data(gone)
             remove_tree(gone)
         _log.info("volume removed", name=name)
 
@@ -197,7 +215,7 @@ class LocalVolumes:
             # by way of that place, so that the old data is never among what is removed after a crash
             directory.rename(place_for_old)
             sync_directory(place_for_old.parent)
-            _exchange(place_for_old, self._root / name)
+            exchange(place_for_old, self._root / name)
         self._load(self._root / name)
         sync_directory(self._root)
 
@@ -215,7 +233,8 @@ class LocalVolumes:
         return size_of_tree(self.path(name))
 
 
-def _exchange(one: Path, other: Path) -> None:
+def exchange(one: Path, other: Path) -> None:
+    """Swap two directories in one step. Raises OSError."""
     library = ctypes.CDLL(None, use_errno=True)
     if library.renameat2(_AT_FDCWD, bytes(one), _AT_FDCWD, bytes(other), _RENAME_EXCHANGE):
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), str(other))

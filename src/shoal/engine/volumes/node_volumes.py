@@ -83,6 +83,7 @@ class NodeVolumes:
         self.stamps = StampFiles(local, daemon_id)
         self._local = local
         self.copies_root = local.copies_root
+        self.pool = local.pool
         self._of_plugins = of_plugins
         self._locks = NamedLocks()
         self.mounts = VolumeMounts(local, of_plugins, self._locks)

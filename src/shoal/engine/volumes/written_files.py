@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import stat
+import subprocess
 from collections.abc import Collection
 from pathlib import Path
 
+from shoal.engine.volumes.transfer.changes import flush
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import sync_directory
 
@@ -42,7 +45,7 @@ def has_written_files(volume: Path, created_at_ns: int, filled_at_ns: int, mount
 
 
 def move_files(source: Path, target: Path) -> None:
-    """Move what a directory has into another on its filesystem, in place of files of the same names.
+    """Move what a directory has into another, in place of files of the same names.
 
     After a crash, a second call moves the rest. Containers may have the target mounted, so no link in it is followed.
     """
@@ -60,10 +63,26 @@ def move_files(source: Path, target: Path) -> None:
                 remove_tree(place)
             elif _is_directory(entry):
                 place.unlink(missing_ok=True)
-            entry.rename(place)
+            _move(entry, place, descriptor)
         sync_directory(opened)
     finally:
         os.close(descriptor)
+
+
+def _move(entry: Path, place: Path, descriptor: int) -> None:
+    try:
+        entry.rename(place)
+    except OSError as error:
+        # each directory of the pool is a mount of its own
+        if error.errno != errno.EXDEV:
+            raise
+        # the copy must be on the disk before the original goes
+        command = ["cp", "-aT", "--reflink=auto", "--remove-destination", "--", str(entry), str(place)]
+        done = subprocess.run(command, pass_fds=(descriptor,), capture_output=True, check=False)
+        if done.returncode:
+            raise OSError(errno.EIO, done.stderr.decode(errors="replace").strip()) from None
+        flush(place.parent)
+        remove_tree(entry)
 
 
 def _is_directory(path: Path) -> bool:

@@ -81,7 +81,7 @@ from shoal.manager.control.service_payloads import (
 )
 from shoal.manager.lookup import find_network
 from shoal.manager.routes.checks import check_routes
-from shoal.model.actions import PatchService
+from shoal.model.actions import PatchService, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Endpoint, JobStatus, Network, Node, Revision, Service
 from shoal.model.rollouts import UpdateDefaults
@@ -192,6 +192,13 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     check_placement(view, changed, service.spec, is_deployed=update.deployment_id.startswith(CHECKED_DEPLOYMENT))
     due_ns = service.payloads_due_ns if update.is_run else 0
     return replace(changed, job_status=next_run(changed, now_ns), payloads_due_ns=due_ns)
+
+
+def plan_forced_run(view: View, service: Service, now_ns: int) -> Replace:
+    """Return the write that runs a job or a step again, without making that a release."""
+    template = replace(service.spec.task_template, force_update=service.spec.task_template.force_update + 1)
+    run = ServiceUpdate(version=service.meta.version, spec=replace(service.spec, task_template=template), is_run=True)
+    return Replace(object=updated_service(view, service, run, now_ns), expected_version=service.meta.version)
 
 
 def _as_of_deployment(view: View, service: Service, spec: ServiceSpec, now_ns: int) -> Service:

@@ -15,10 +15,10 @@ from shoal.errors import OutOfSequence
 from shoal.lib.ids import Ids
 from shoal.lib.supervise import gather
 from shoal.manager.background_work import BackgroundWork, Work
-from shoal.manager.control.service_plans import ServiceUpdate, updated_service
+from shoal.manager.control.service_plans import plan_forced_run
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
 from shoal.manager.sessions.monitoring import NodeLinks
-from shoal.model.actions import Action, Replace
+from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.floating_address import (
     CERTAIN_END_SECONDS,
@@ -157,8 +157,4 @@ def _plan_job(view: View, now_ns: int) -> ReconcileResult:
     due_ns = next_run_ns(view, job) if job is not None else None
     if job is None or due_ns is None or due_ns > now_ns:
         return ReconcileResult(wake_at_ns=due_ns)
-    template = replace(job.spec.task_template, force_update=job.spec.task_template.force_update + 1)
-    run = ServiceUpdate(version=job.meta.version, spec=replace(job.spec, task_template=template), is_run=True)
-    return ReconcileResult(
-        actions=[Replace(object=updated_service(view, job, run, now_ns), expected_version=job.meta.version)]
-    )
+    return ReconcileResult(actions=[plan_forced_run(view, job, now_ns)])

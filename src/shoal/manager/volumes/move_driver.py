@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 import structlog
 
@@ -16,16 +16,19 @@ from shoal.core.data.volumes.moves.obstacles import late_obstacle, reason_to_wai
 from shoal.core.members.quorum import reason_to_keep_any
 from shoal.core.orchestrate.restart import STUCK_STOP_NS
 from shoal.core.services.data_sources import is_folder
+from shoal.core.standby.pooling import stacks_on_arrival
 from shoal.core.tasks.stop_order import stop_all_ns
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.lib.units import SECOND_NS
+from shoal.manager.control.service_plans import plan_forced_run
 from shoal.manager.volumes.archives import relay_upload
 from shoal.manager.volumes.nodes import (
     KeptStreams,
     find_shared_folders,
     follow_request,
     relay_pass,
+    request_of_node,
     stream_to,
 )
 from shoal.manager.volumes.scratch_services import subject_of, trial_service
@@ -123,6 +126,7 @@ class MoveDriver:
             revisions=self._revisions(move) if move.source_id != move.target_id else (),
             is_restore=move.is_restore,
             is_import=move.is_import,
+            is_from_pool=move.is_from_pool,
         )
         await self._streams.request(move.target_id, check)
         checked = replace(checked, phase=Phase.COPYING, size_bytes=measured.size_bytes, labels=measured.labels)
@@ -138,14 +142,21 @@ class MoveDriver:
             # A restore doesn't wait for an update: one that hangs may be the very reason for it.
             return (unfinished_work if move.is_restore else reason_to_wait)(view, move.volumes, move.source_id)
 
-        if not move.is_import:
-            await (self._fetch(move, move.snapshots) if move.is_restore else self._make_passes(move))
+        if move.is_from_pool:
+            await self._clone(move)
+        elif not move.is_restore:
+            await self._stage_in_pool(move)
+            await self._make_passes(move)
+        elif not move.is_import:
+            await self._fetch(move, move.snapshots)
         elif self._upload_warnings is None:
             self._report("unpacking")
             self._upload_warnings = await relay_upload(self._work, move)
         untouched = await self._load_dump(move) if move.dump_id else ()
         if files := files_beside_dump(move, untouched):
             await self._fetch(move, files)
+        if move.is_restore:
+            await self._stage_in_pool(move, without=untouched)
         if reason(self._store.view):
             await self._until(reason, MAX_WAIT_SECONDS)
             if not move.is_restore:
@@ -167,6 +178,26 @@ class MoveDriver:
             return steps.plan_stop(view, copied, self._work.ids.new, now_ns)
 
         await self._write(move, plan)
+
+    async def _clone(self, move: Move) -> None:
+        for volume, snapshot_id in move.snapshots.items():
+            self._report(f"opening snapshot {snapshot_id[:8]}")
+            source = move.renamed_sources.get(volume, volume)
+            call = calls.CloneSnapshot(move_id=move.id, volume=volume, source=source, snapshot_id=snapshot_id)
+            await self._streams.request(move.target_id, call)
+
+    async def _stage_in_pool(self, move: Move, without: Sequence[str] = ()) -> None:
+        on_arrival = stacks_on_arrival(self._store.view, move)
+        stacks = {source: stack for source, stack in on_arrival.items() if source not in without}
+        if not stacks:
+            return
+        try:
+            await request_of_node(self._work, move.target_id, calls.StageInPool(move_id=move.id, stacks=stacks))
+        except Unavailable:
+            raise
+        except ShoalError as error:
+            # it enters the pool later, or `status` says why not
+            _log.warning("data arrives outside the pool", volumes=tuple(stacks), reason=error.message)
 
     async def _make_passes(self, move: Move) -> None:
         last_seconds, flaw = math.inf, ""
@@ -279,7 +310,8 @@ class MoveDriver:
         def plan(view: View) -> Sequence[Action]:
             if (node := view.node(move.target_id)) is None:
                 raise Conflict(steps.lost_node(view, move))
-            return steps.plan_completion(view, move, node, self._store.clock.now_ns())
+            now_ns = self._store.clock.now_ns()
+            return [*steps.plan_completion(view, move, node, now_ns), *_repeat_steps(view, move, now_ns)]
 
         await self._write(move, plan)
 
@@ -323,6 +355,11 @@ class MoveDriver:
 
     def _report(self, text: str, total_bytes: int = 0) -> None:
         self._work.progress[self._id] = Progress(text=text, total_bytes=total_bytes)
+
+
+def _repeat_steps(view: View, move: Move, now_ns: int) -> Iterator[Action]:
+    for service in filter(None, map(view.service_named, move.repeated_steps)):
+        yield plan_forced_run(view, service, now_ns)
 
 
 def _unlisted(view: View, move: Move, node_id: str, *, are_there: bool) -> str:

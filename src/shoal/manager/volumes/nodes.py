@@ -112,10 +112,15 @@ async def relay_pass(streams: KeptStreams, move: Move, call: calls.SendCopy, cou
     await source.send(call)
     while isinstance(frame := await source.receive(), calls.RunWanted):
         await target.send(calls.ReceiveCopy(move_id=move.id, volume=call.volume))
-        with FREE_PAGES.kept():
-            await _relay_run(_Side(source), _Side(target), count)
+        await relay_pieces(source, target, count)
         expect(await target.receive(), Done)
     return expect(frame, calls.PassEnded).flaw
+
+
+async def relay_pieces(source: ManagerEnd, target: ManagerEnd, count: Callable[[int], None]) -> None:
+    """Connect the programs of two nodes until both have ended, and `count` the source's bytes."""
+    with FREE_PAGES.kept():
+        await _relay_run(_Side(source), _Side(target), count)
 
 
 @dataclass

@@ -18,19 +18,22 @@ from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.drain import failed_drains
 from shoal.core.data.volumes.moves.groups import holders
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle
-from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.lookup import find_node
 from shoal.manager.volumes.nodes import request_of_node, survey_folders
+from shoal.manager.volumes.pool_snapshots import HeldSnapshot, as_backups, snapshots_in_pools
 from shoal.manager.volumes.work import DataWork
 from shoal.manager.volumes.worker_access import repository_on
 from shoal.model.actions import Action, Replace
 from shoal.model.backups import Snapshot
 from shoal.model.base import replace
+from shoal.model.objects import node_name
 from shoal.model.states import Availability
 from shoal.model.volumes import calls
 from shoal.model.volumes.moves import MOVES, Move
 from shoal.model.volumes.requests import MoveRequest, RestoreVolumeRequest
+from shoal.model.volumes.standby import POOL
 from shoal.store.store import Planned
 from shoal.store.view import View
 
@@ -96,6 +99,12 @@ async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeReq
     view, move_id = work.store.view, work.ids.new()
     volume, replaced = saved_and_restored_names(view, volume)
     name = restores.known_spelling(view, request.to) or replaced
+    if request.snapshot and not request.repository:
+        in_pools = [
+            held for held in await snapshots_in_pools(work, volume) if held.snapshot.id.startswith(request.snapshot)
+        ]
+        if in_pools:
+            return await _begin_restore_from_pool(work, in_pools, volume, name, request)
     holder, target = restores.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
     secret = request.repository or repository_for(view, volume)
     snapshots = in_order_of_saving(view, await snapshots_in(work, target.id, secret))
@@ -123,6 +132,42 @@ async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeReq
         return restores.partial_restore_warnings(move, chosen, snapshots) if name == replaced else []
 
     return PreparedRestore(plan, warnings_about, snapshots)
+
+
+async def _begin_restore_from_pool(
+    work: DataWork, found: Sequence[HeldSnapshot], volume: str, name: str, request: RestoreVolumeRequest
+) -> tuple[Move, list[str]]:
+    """Restore the `volume` of a snapshot as `name`, on the node that has that snapshot."""
+    view, held, move_id = work.store.view, found[0], work.ids.new()
+    if len(found) > 1:
+        raise InvalidArgument(
+            f"--snapshot: several ids begin with {request.snapshot}: see shoal volume backups {volume}"
+        )
+    if request.node and find_node(view, request.node).id != held.node_id:
+        place = node_name(view.node(held.node_id), held.node_id)
+        raise InvalidArgument(f"--node: only node {place} has that snapshot: restore it there, and then move it")
+    snapshots = as_backups(work, held)
+    chosen = next(each for each in snapshots if each.volume == volume)
+    holder, _ = restores.restore_nodes(view, name, find_node(view, held.node_id))
+    folders = restores.folders_to_survey(view, name, holder.id if holder else "", snapshots)
+    surveyed = await survey_folders(work, held.node_id, folders)
+
+    def plan(view: View) -> Planned[Move]:
+        source, node = restores.restore_nodes(view, name, find_node(view, held.node_id))
+        draft = Move(
+            id=move_id,
+            volumes=(name,),
+            source_id=source.id if source is not None else "",
+            target_id=node.id,
+            started_at_ns=work.store.clock.now_ns(),
+            repository=POOL,
+            renamed_sources={name: volume} if name != volume else {},
+        )
+        move = restores.new_restore(view, draft, chosen, snapshots, node, surveyed.folders)
+        return Planned(requests.plan_new_move(view, move), move)
+
+    move = await work.store.update(plan)
+    return move, restores.partial_restore_warnings(move, chosen, snapshots) if not request.to else []
 
 
 async def accept_copy(
@@ -175,9 +220,26 @@ async def drain(work: DataWork, reference: str, actor: str) -> None:
 
 
 async def list_snapshots(work: DataWork, volume: str, secret: str, node_reference: str) -> tuple[Snapshot, ...]:
-    """Return the snapshots of a volume, or without one all of a repository."""
+    """Return the snapshots of a volume, or without one all. Those in pools come too, unless a repository is named."""
     view = work.store.view
     volume, _ = saved_and_restored_names(view, restores.known_spelling(view, volume))
+    held = await snapshots_in_pools(work, volume) if not secret else []
+    in_pools = [each for one in held for each in as_backups(work, one) if volume in ("", each.volume)]
+    if in_pools and not _has_repository(view, volume):
+        return tuple(sorted(in_pools, key=lambda each: each.at_ns))
+    saved = await _list_repository(work, volume, secret, node_reference)
+    return tuple(sorted((*saved, *in_pools), key=lambda each: each.at_ns)) if in_pools else saved
+
+
+def _has_repository(view: View, volume: str) -> bool:
+    try:
+        return bool(repository_for(view, volume))
+    except ShoalError:
+        return False
+
+
+async def _list_repository(work: DataWork, volume: str, secret: str, node_reference: str) -> tuple[Snapshot, ...]:
+    view = work.store.view
     own = view.node(work.state_source.node_id) if work.state_source is not None else None
     # a directory may be another one on each node
     nodes = [find_node(view, node_reference)] if node_reference else [*holders(view, volume), own, *view.nodes()]

@@ -28,6 +28,8 @@ class DataWork:
         progress: of moves by their ids, and of backups by the keys of their records.
         uploads: of imports, by the ids of their moves.
         adding_passwords: by the address of a repository.
+        standby_targets: by the key of a standby copy, the node that gets its next round.
+        standby_times_ns: by the same key, the moment of the copy that counts.
         state_source: set by the manager; without it, the swarm's state can't be backed up.
     """
 
@@ -40,3 +42,5 @@ class DataWork:
         self.state_source: StateSource | None = None
         self.uploads: dict[str, Upload] = {}
         self.adding_passwords = NamedLocks()
+        self.standby_targets: dict[str, str] = {}
+        self.standby_times_ns: dict[str, int] = {}

@@ -29,6 +29,8 @@ class Kind(StrEnum):
     # a service with data gets another image or command
     OTHER_PROGRAM_ON_DATA = "other-program-on-data"
     FILES_ARE_DELETED = "files-are-deleted"
+    # a failover goes on from a standby copy
+    WRITES_ARE_LOST = "writes-are-lost"
     VARIABLE_CHANGES = "variable-changes"
     # it is removed or becomes blank
     VARIABLE_GOES = "variable-goes"

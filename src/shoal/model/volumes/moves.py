@@ -7,6 +7,7 @@ from enum import StrEnum
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.records import RecordKind
+from shoal.model.volumes.standby import POOL
 
 # In place of a snapshot's id: a client sends the data.
 UPLOAD = "upload"
@@ -62,6 +63,10 @@ class Move(Struct):
     is_cancelled: bool = False
     is_tidy: bool = False
     warnings: tuple[str, ...] = ()
+    # for a restore from a pool under another name: by that name, the one in the snapshot
+    renamed_sources: dict[str, str] = {}
+    # for a failover: the services, such as a migration, whose work the standby copy lacks
+    repeated_steps: tuple[str, ...] = ()
 
     @property
     def is_restore(self) -> bool:
@@ -70,6 +75,10 @@ class Move(Struct):
     @property
     def is_import(self) -> bool:
         return UPLOAD in self.snapshots.values()
+
+    @property
+    def is_from_pool(self) -> bool:
+        return self.repository == POOL
 
     @property
     def participle(self) -> str:

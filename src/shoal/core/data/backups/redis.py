@@ -8,9 +8,13 @@ import shlex
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
+from shoal.model.specs import ServiceSpec
+
 SERVER_NAMES = ("redis-server", "valkey-server")
 MAX_PASSWORD_FILES = 8
 _PASSWORD_VARIABLE = re.compile(r"(REDIS|VALKEY)\w*_PASS(WORD)?")
+_IMAGE = re.compile(r"(.*/)?(redis|valkey)([:@].*)?")
+_APPENDS = re.compile(r"appendonly\W+yes|\.conf\b")
 _FILE = re.compile(r"/run/secrets/[\w.-]+|/[\w./-]+\.conf\b")
 
 
@@ -32,6 +36,16 @@ def given_passwords(arguments: Sequence[str], environment: Sequence[str]) -> Ite
             if option == "--requirepass":
                 yield variables.get(value.lstrip("$").strip("{}"), value) if value.startswith("$") else value
     yield from (value for name, value in variables.items() if _PASSWORD_VARIABLE.fullmatch(name))
+
+
+def keeps_writes_in_memory(spec: ServiceSpec) -> bool:
+    """Whether a service is a Redis that nothing tells to append its writes to a file. Its settings file might."""
+    container = spec.task_template.container_spec
+    if container is None:
+        return False
+    text = " ".join((*container.command, *container.args, *container.env))
+    is_redis = _IMAGE.fullmatch(container.image) or any(name in text for name in SERVER_NAMES)
+    return bool(is_redis) and not _APPENDS.search(text)
 
 
 def password_files(arguments: Sequence[str], environment: Sequence[str]) -> list[str]:

@@ -29,7 +29,9 @@ from shoal.core.members.quorum import has_members
 from shoal.core.services.data_sources import (
     all_mounts,
     is_volume_name,
+    mounted_data,
     mounted_volumes,
+    overlap,
     read_volumes,
     sources_of,
 )
@@ -37,6 +39,7 @@ from shoal.core.services.kept_mounts import mount_at
 from shoal.core.services.stateful import owns_volume
 from shoal.core.settings.service import STATEFUL
 from shoal.core.tasks.data_texts import removal_steps, source_text
+from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import (
     FOR_DAMAGED_DATA,
     FOR_MISSING_DATA,
@@ -53,6 +56,7 @@ from shoal.model.states import TaskState
 from shoal.model.status.finding import Finding
 from shoal.model.status.remedies import RemedyStep
 from shoal.model.status.waits import WaitKind
+from shoal.model.volumes.standby import STANDBYS
 
 
 def data_findings(view: SwarmView, wall_ns: int = 0) -> tuple[Finding, ...]:
@@ -162,12 +166,22 @@ def _waiting(view: SwarmView, service: Service, slot: int, tasks: list[Task], wa
         if wait is not None and home_id and needs_person(wait):
             snapshot = last_snapshot(view, service, slot)
             steps = [RemedyStep("make that node usable again"), *wait_steps(wait)]
+            steps += _failover_steps(view, service, slot, home_id)
             if snapshot is not None:
                 steps += restore_elsewhere(view, service, slot, snapshot, home_id)
             advice = with_backup(steps, snapshot, wall_ns)
             yield causes.AWAITED_DATA.about(
                 service, task.meta.created_at_ns, slot=slot, why=wait_text(wait), advice=advice, down_node_id=home_id
             )
+
+
+def _failover_steps(view: SwarmView, service: Service, slot: int, home_id: str) -> list[RemedyStep]:
+    home = view.node(home_id)
+    copied = [source for each in STANDBYS.all(view).values() if each.node_id == home_id for source in each.sources]
+    if home is None or not is_down(home) or not overlap(mounted_data(service.spec, service.id, slot), copied):
+        return []
+    command = shlex.join(["shoal", "node", "failover", node_reference(view, home)])
+    return [RemedyStep("or go on from its standby copies, without the last writes:", command)]
 
 
 def _left_behind(view: SwarmView, homes: Homes, service: Service, slot: int, tasks: list[Task]) -> list[Finding]:

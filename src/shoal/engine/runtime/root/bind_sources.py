@@ -7,6 +7,9 @@ import os
 from pathlib import Path
 
 from shoal.core.containers.docker_paths import own_counterpart
+from shoal.core.containers.volume import data_of
+from shoal.core.services.data_sources import overlap
+from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.runtime.oci import overlaps
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.errors import InvalidArgument, NoBindSource
@@ -43,6 +46,10 @@ def with_sources_on_host(layout: ContainerLayout, config: ContainerConfig) -> Co
 def prepare_binds(layout: ContainerLayout, config: ContainerConfig) -> ContainerConfig:
     """Like `with_sources_on_host`, and create missing sources where that is requested. Raises InvalidArgument."""
     config = with_sources_on_host(layout, config)
+    pool = PoolPlaces(layout.data_root)
+    for folder in pool.folders():
+        if overlap((folder,), data_of(config)):
+            pool.require(Path(folder))
     missing = [mount for mount in config.mounts if mount.type == "bind" and not Path(mount.source).exists()]
     # it may be a file, and is created with its content
     missing = [

@@ -16,13 +16,13 @@ from itertools import count
 from pathlib import Path
 
 from shoal.core.containers.volume import check_volume
+from shoal.engine.pool_places import foreign_mounts_below, pooled_mounts
 from shoal.engine.volumes.transfer.changes import flush, usage_of
 from shoal.engine.volumes.transfer.staging import SPARE_BYTES, StagingArea
 from shoal.errors import Conflict
 from shoal.language.host_paths import is_data_folder
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import sync_directory, write_atomically
-from shoal.lib.mounts import mounts_below, read_mountinfo
 from shoal.lib.units import SECOND_NS
 from shoal.model.volumes.calls import FoldersFound, FoundFolder
 
@@ -43,6 +43,7 @@ class HostFolders:
 
     def __init__(self, staging_area: StagingArea) -> None:
         self._staging_area = staging_area
+        self._pool = staging_area.pool
 
     def survey(self, paths: Iterable[str], with_sizes: bool, allows_files: bool = False) -> FoldersFound:
         found = []
@@ -61,13 +62,13 @@ class HostFolders:
             return "it is a single file, so mount it read-only or mount its folder"
         if not is_data_folder(str(path)) or self._staging_area.root.resolve().is_relative_to(path):
             return "it belongs to the system or to Shoal"
-        mounts = mounts_below(path, read_mountinfo())
+        mounts = foreign_mounts_below(path)
         return f"another filesystem is mounted on {mounts[0]}" if mounts else ""
 
     def check_replaceable(self, source: str, *, must_be_empty: bool = False, allows_files: bool = False) -> None:
         """Raise Conflict unless a folder can be renamed, or doesn't exist."""
         path, obstacle = Path(source).resolve(), self.obstacle(source, allows_files)
-        if path.is_mount() or path in mounts_below(path.parent, read_mountinfo()):
+        if (path.is_mount() and path not in pooled_mounts()) or path in foreign_mounts_below(path.parent):
             obstacle = "it is a mount point, so keep the data in a folder inside it, or restore with --to"
         elif must_be_empty and not obstacle and _has_data(path):
             obstacle = "it has files already, so rename it if you don't need them"
@@ -86,38 +87,48 @@ class HostFolders:
         """Put a complete copy in a folder's place. A crash leaves the old one there, the new one, or none."""
         path = Path(source).resolve()
         path.parent.mkdir(parents=True, exist_ok=True)
-        new = _place_for_new(path)
+        new = place_for_new(path)
         remove_tree(new)
+        self._pool.detach(copy)
         _relocate(copy, new)
-        write_atomically(self._origin_file(source), f"{move_id} {new.stat().st_ino}".encode())
-        if path.exists():
-            # two renames, since network filesystems can't swap; tasks wait for a folder that is missing
-            path.rename(old)
-        new.rename(path)
-        sync_directory(path.parent)
+        write_atomically(self._origin_file(source), f"{move_id} {self._identity(new)}".encode())
+        with self._pool.renaming(source, str(old)):
+            if path.exists():
+                # two renames, since network filesystems can't swap; tasks wait for a folder that is missing
+                path.rename(old)
+            new.rename(path)
+            sync_directory(path.parent)
 
     def put_back(self, source: str, move_id: str, old: Path) -> None:
         """Undo `replace_with`, however far it has got."""
         path = Path(source).resolve()
-        if self.has_arrived(source, move_id):
-            path.rename(_place_for_new(path))
-        if old.exists():
-            old.rename(path)
-        if _place_for_new(path).exists():
+        with self._pool.renaming(source, str(old)):
+            if self.has_arrived(source, move_id):
+                path.rename(place_for_new(path))
+            if old.exists():
+                old.rename(path)
+        if place_for_new(path).exists():
             sync_directory(path.parent)
-            remove_tree(_place_for_new(path))
+            self._pool.delete(place_for_new(path))
+            remove_tree(place_for_new(path))
 
     def has_arrived(self, source: str, move_id: str) -> bool:
         """Whether a folder is the one that this move has brought."""
         with contextlib.suppress(FileNotFoundError):
-            return self._origin_file(source).read_text() == f"{move_id} {Path(source).stat().st_ino}"
+            return self._origin_file(source).read_text() == f"{move_id} {self._identity(Path(source))}"
         return False
+
+    def _identity(self, path: Path) -> str:
+        """A stub and the data that is mounted over it have different inodes."""
+        return self._pool.entry_at(path) or str(path.stat().st_ino)
 
     def retire(self, source: str, now_ns: int) -> None:
         """Rename a folder that has moved away, so that no deployment takes it for the data."""
         if (path := Path(source).resolve()).exists():
-            path.rename(self.place_for_old(source, now_ns))
-            sync_directory(path.parent)
+            old = self.place_for_old(source, now_ns)
+            with self._pool.renaming(source, str(old)):
+                path.rename(old)
+                sync_directory(path.parent)
 
     def _origin_file(self, source: str) -> Path:
         return self._staging_area.part("origins") / copy_name(source)
@@ -127,7 +138,7 @@ def _has_data(path: Path) -> bool:
     return any(each.name not in _PLACEHOLDERS for each in path.iterdir()) if path.is_dir() else path.exists()
 
 
-def _place_for_new(path: Path) -> Path:
+def place_for_new(path: Path) -> Path:
     return path.with_name(f".{path.name}.shoal-new")
 
 

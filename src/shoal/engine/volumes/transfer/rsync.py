@@ -229,9 +229,14 @@ async def receive(target: Path, settings: Path, carry: Carry, others: Iterable[P
         async with started(command, target, paths, stdin=theirs, stdout=theirs) as process:
             theirs.close()
             async with flushing(target):
-                ended = await _carried(process, carry, Channel(_prepared(ours), ours))
+                ended = await carried_over(ours, process, carry)
     if ended.errors:
         _log.warning("the receiving rsync has complained", reason=ended.message)
+
+
+async def carried_over(connection: socket.socket, process: asyncio.subprocess.Process, carry: Carry) -> Ended:
+    """Carry the input and the output of a program that has the other end of `connection`, until it ends."""
+    return await _carried(process, carry, Channel(_prepared(connection), connection))
 
 
 async def _carried(process: asyncio.subprocess.Process, carry: Carry, channel: Channel | None) -> Ended:

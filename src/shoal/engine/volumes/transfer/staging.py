@@ -21,6 +21,7 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from urllib.parse import quote
 
+from shoal.engine.pool_places import PoolPlaces
 from shoal.errors import Conflict
 from shoal.language.texts import size_text
 from shoal.lib.disk.trees import remove_tree
@@ -36,6 +37,7 @@ class StagingArea:
 
     def __init__(self, root: Path) -> None:
         self.root = root
+        self.pool = PoolPlaces(root.parent.parent)
 
     def new_place(self) -> Path:
         """Return an empty directory for unfinished copies."""
@@ -111,10 +113,16 @@ class StagingArea:
         needed = {old for file in self.root.glob("switches/*.json") for old in _read_switch(file).values()}
         removable = [path for path in paths if path not in needed]
         for path in removable:
-            remove_tree(path)
+            self.remove(path)
             with contextlib.suppress(OSError):
                 path.parent.rmdir()
         return len(removable)
+
+    def remove(self, directory: Path) -> None:
+        """Remove a copy, or a place with copies. Raises OSError."""
+        if self.pool.is_mounted:
+            self.pool.delete_below(directory)
+        remove_tree(directory)
 
     def free_bytes(self) -> int:
         return shutil.disk_usage(self.root.parent).free

@@ -1,0 +1,225 @@
+"""Takes this node's snapshots, sends them to its standby nodes, and holds the copies of others."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import filecmp
+import secrets
+import shutil
+import socket
+from collections.abc import AsyncIterator, Collection, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from shoal.agent.node_parts import NodeParts
+from shoal.agent.standby.pooling import Pooling
+from shoal.agent.volumes.pieces import Receive, carry
+from shoal.agent.volumes.staging import StagedCopies
+from shoal.core.services.data_sources import is_folder
+from shoal.core.standby.copies import needless_snapshots
+from shoal.engine.engine import RuncEngine
+from shoal.engine.project_files.carried_ledgers import LEDGERS
+from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
+from shoal.engine.volumes.pool.pool_file import PoolFile
+from shoal.engine.volumes.pool.snapshots import PoolSnapshots, stack_of
+from shoal.engine.volumes.transfer.changes import usage_of
+from shoal.engine.volumes.transfer.folders import copy_name
+from shoal.errors import Conflict, NotFound
+from shoal.lib.disk.trees import remove_tree
+from shoal.lib.locks import NamedLocks
+from shoal.lib.supervise import cancel_and_wait
+from shoal.lib.threads import in_own_thread, uninterrupted
+from shoal.lib.units import SECOND_NS
+from shoal.model.base import Done, replace
+from shoal.model.containers.volume import Volume
+from shoal.model.volumes import calls
+from shoal.model.volumes.standby import PooledSource, PoolSnapshot, standby_key
+from shoal.rpc.relay import NodeEnd
+
+# While nothing changes, the time of a copy is only written this often. After a restart, it then seems that much older.
+STORED_TIME_NS = 60 * SECOND_NS
+SPACE_CHECK_SECONDS = 0.25
+
+
+class StandbyCopies:
+    """All methods raise ShoalError and OSError."""
+
+    def __init__(self, engine: RuncEngine, parts: NodeParts, staged: StagedCopies, pooling: Pooling) -> None:
+        self._engine = engine
+        self._parts = parts
+        self._staged = staged
+        self._pooling = pooling
+        self._places = engine.volumes.pool
+        self._file = PoolFile(self._places)
+        self._snapshots = PoolSnapshots(self._places)
+        self._later_times_ns: dict[str, int] = {}
+        self._ids_in_use: list[str] = []
+        # by the key of a copy: the snapshot that has arrived, until the leader says that its sender has finished
+        self._arrived_ids: dict[str, str] = {}
+        self._locks = NamedLocks()
+
+    def list(self) -> tuple[PoolSnapshot, ...]:
+        """Return the snapshots, oldest first. Blocking."""
+        return tuple(
+            replace(snapshot, at_ns=self._later_times_ns.get(snapshot.id, snapshot.at_ns))
+            for snapshot in self._snapshots.list()
+        )
+
+    def remove_needless(self, standby_keys: Sequence[str]) -> None:
+        """Blocking."""
+        now_ns = self._parts.clock.now_ns()
+        for snapshot in needless_snapshots(self.list(), self._parts.node_id, standby_keys, now_ns):
+            self._remove(snapshot)
+        self._snapshots.remove_unlisted(lambda id_: id_ in self._ids_in_use or id_ in self._arrived_ids.values())
+
+    async def send(self, end: NodeEnd, receive: Receive, call: calls.SendSnapshot) -> None:
+        async with self._locks[call.stack]:
+            sources = await in_own_thread(self._sources_of, call.stack)
+            for source in (each for each in call.required if each not in sources):
+                raise Conflict(f"{source} is missing from the pool of {socket.gethostname()}: see shoal status")
+            base = await in_own_thread(self._keep_only_base, call)
+            is_alike = base is not None and base.sources == sources
+            if base is not None and is_alike and not await in_own_thread(self._snapshots.has_changed, base):
+                await end.send(calls.SnapshotTaken(snapshot=replace(base, at_ns=call.at_ns)))
+                return
+            snapshot = PoolSnapshot(id=_new_id(), stack=call.stack, at_ns=call.at_ns, sources=sources)
+            with self._using(snapshot):
+                path = await self._take(snapshot)
+                # afterwards, so that no damage can come between the look and the snapshot
+                await self._parts.stamps.refuse_damaged(set(call.required).difference(call.unchecked))
+                await in_own_thread(self._snapshots.keep, snapshot)
+                full_size_bytes = (await in_own_thread(usage_of, path)).size_bytes if base is None else 0
+                await end.send(calls.SnapshotTaken(snapshot=snapshot, full_size_bytes=full_size_bytes))
+                await self._snapshots.send(snapshot, base, partial(carry, end, receive))
+        await end.send(Done())
+
+    async def receive(self, end: NodeEnd, receive: Receive, call: calls.ReceiveSnapshot) -> None:
+        key = standby_key(call.snapshot.origin_id, call.snapshot.stack)
+        async with self._locks[key]:
+            await in_own_thread(self._check_space, call.full_size_bytes)
+            await end.send(Done())
+            with self._using(call.snapshot):
+                receiving = asyncio.create_task(self._snapshots.receive(call.snapshot, partial(carry, end, receive)))
+                try:
+                    while not (await asyncio.wait({receiving}, timeout=SPACE_CHECK_SECONDS))[0]:
+                        await in_own_thread(self._check_space)
+                    receiving.result()
+                finally:
+                    await cancel_and_wait(receiving)
+                self._arrived_ids[key] = call.snapshot.id
+
+    async def keep_copy(self, snapshot: PoolSnapshot) -> None:
+        async with self._locks[standby_key(snapshot.origin_id, snapshot.stack)]:
+            await uninterrupted(in_own_thread(self._keep_copy, snapshot))
+
+    async def keep_before_deployment(self, call: calls.KeepSnapshot) -> None:
+        sources = await in_own_thread(self._sources_of, call.stack)
+        snapshot = PoolSnapshot(
+            id=_new_id(), stack=call.stack, at_ns=call.at_ns, sources=sources, deployment=call.deployment
+        )
+        if sources:
+            with self._using(snapshot):
+                await self._take(snapshot)
+                await in_own_thread(self._snapshots.keep, snapshot)
+
+    async def clone(self, call: calls.CloneSnapshot) -> None:
+        snapshots = await in_own_thread(self.list)
+        snapshot = next((each for each in snapshots if each.id == call.snapshot_id), None)
+        if snapshot is None or call.source not in snapshot.sources:
+            raise NotFound(f"{socket.gethostname()} no longer has snapshot {call.snapshot_id[:8]}")
+        copy = self._staged.of_move(call.move_id) / copy_name(call.volume)
+        with self._using(snapshot):
+            origin = await in_own_thread(self._snapshots.data_of, snapshot, call.source)
+            await in_own_thread(self._staged.staging_area.remove, copy)
+            (copy / DATA).mkdir(parents=True)
+            await self._pooling.fill(copy / DATA, origin, snapshot.stack)
+            if (ledgers := origin.with_name(LEDGERS)).is_dir() and not ledgers.is_symlink():
+                await in_own_thread(partial(shutil.copytree, ledgers, copy / LEDGERS, symlinks=True))
+        _write_record(copy, call.source, snapshot.sources[call.source])
+
+    @contextlib.asynccontextmanager
+    async def for_backup(self, sources: Collection[str]) -> AsyncIterator[Sequence[Path]]:
+        """Provide a directory for each of these sources, which are all of one stack, as of one moment."""
+        stacks = await in_own_thread(self._pooling.stacks)
+        (stack,) = {stacks[source] for source in sources}
+        in_stack = await in_own_thread(self._sources_of, stack)
+        snapshot = PoolSnapshot(id=_new_id(), stack=stack, at_ns=0, sources=in_stack)
+        with self._using(snapshot):
+            path = await self._take(snapshot, is_writable=True)
+            for source in sources:
+                _write_record(path / in_stack[source].entry, source, in_stack[source])
+            yield [path / in_stack[source].entry for source in sources]
+
+    @contextlib.contextmanager
+    def _using(self, snapshot: PoolSnapshot) -> Iterator[None]:
+        """Keep a snapshot during the block. If it has no record afterwards, `remove_needless` removes it."""
+        self._ids_in_use.append(snapshot.id)
+        try:
+            yield
+        finally:
+            self._ids_in_use.remove(snapshot.id)
+
+    async def _take(self, snapshot: PoolSnapshot, *, is_writable: bool = False) -> Path:
+        await in_own_thread(self._check_space)
+        return await uninterrupted(in_own_thread(partial(self._snapshots.take, snapshot, is_writable=is_writable)))
+
+    def _check_space(self, coming_bytes: int = 0) -> None:
+        if self._file.grow(coming_bytes).is_short:
+            raise Conflict(f"the pool of {socket.gethostname()} is nearly full, and can't grow: free some space there")
+
+    def _sources_of(self, stack: str) -> dict[str, PooledSource]:
+        """Return what a snapshot of a stack would have, after putting the ledgers of its folders beside their data."""
+        labels = {volume.name: volume.labels for volume in self._engine.volumes.local()}
+        entries = {source: entry for source, entry in self._pooling.entries().items() if stack_of(entry) == stack}
+        for folder in filter(is_folder, entries):
+            self._pack_ledgers(folder, self._places.mount / entries[folder])
+        return {
+            source: PooledSource(entry=Path(entry).name, labels=labels.get(source, {}))
+            for source, entry in entries.items()
+        }
+
+    def _pack_ledgers(self, folder: str, entry: Path) -> None:
+        """Write them only if they have changed, since any write causes a new copy."""
+        names = self._engine.ledgers.names_for(folder)
+        same, _, _ = filecmp.cmpfiles(self._engine.ledgers.directory, entry / LEDGERS, names, shallow=False)
+        if same != names:
+            remove_tree(entry / LEDGERS)
+            self._engine.ledgers.pack(folder, entry)
+
+    def _keep_only_base(self, call: calls.SendSnapshot) -> PoolSnapshot | None:
+        """Return the snapshot that the standby node has too, if this one still has it."""
+        sent = [each for each in self.list() if (each.stack, each.origin_id, each.deployment) == (call.stack, "", 0)]
+        for snapshot in sent:
+            if snapshot.id != call.base_id:
+                self._remove(snapshot)
+        return next((snapshot for snapshot in sent if snapshot.id == call.base_id), None)
+
+    def _keep_copy(self, snapshot: PoolSnapshot) -> None:
+        key = standby_key(snapshot.origin_id, snapshot.stack)
+        earlier = [each for each in self._snapshots.list() if standby_key(each.origin_id, each.stack) == key]
+        stored = next((each for each in earlier if each.id == snapshot.id), None)
+        if stored is None and self._arrived_ids.get(key) != snapshot.id:
+            raise NotFound(f"{socket.gethostname()} has lost the copy")
+        if stored is None or snapshot.at_ns - stored.at_ns > STORED_TIME_NS:
+            self._snapshots.keep(snapshot)
+        self._later_times_ns[snapshot.id] = snapshot.at_ns
+        self._arrived_ids.pop(key, None)
+        for replaced in (each for each in earlier if each.id != snapshot.id):
+            self._remove(replaced)
+
+    def _remove(self, snapshot: PoolSnapshot) -> None:
+        if snapshot.id not in self._ids_in_use:
+            self._snapshots.remove(snapshot)
+            self._later_times_ns.pop(snapshot.id, None)
+
+
+def _new_id() -> str:
+    return secrets.token_hex(16)
+
+
+def _write_record(directory: Path, source: str, pooled: PooledSource) -> None:
+    if not is_folder(source):
+        (directory / RECORD_FILE).write_bytes(msgspec.json.encode(Volume(name=source, labels=pooled.labels)))

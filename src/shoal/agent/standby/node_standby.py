@@ -1,0 +1,194 @@
+"""Serves the leader's requests about this node's pool, and those of its tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+
+import structlog
+
+from shoal.agent.node_parts import NodeParts
+from shoal.agent.standby.copies import StandbyCopies
+from shoal.agent.standby.lease import AskForPromise, NodeLease
+from shoal.agent.standby.pooling import Pooling
+from shoal.agent.volumes.pieces import Receive
+from shoal.agent.volumes.staging import StagedCopies
+from shoal.core.containers.volume import is_anonymous
+from shoal.core.data.volumes.keeping import is_replaceable
+from shoal.core.data.volumes.sharing import stack_label
+from shoal.core.services.data_sources import has_one_slot
+from shoal.core.services.defaults import is_replicated
+from shoal.core.settings.service import ONE_OFF
+from shoal.core.standby.pooling import is_pooled, pooled_sources
+from shoal.engine.engine import RuncEngine
+from shoal.engine.pool_places import LIVE
+from shoal.engine.volumes.pool.pool_file import PoolFile, run
+from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.disk import set_aside
+from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.lib.threads import in_own_thread, uninterrupted
+from shoal.model.base import Done
+from shoal.model.containers.container import Container
+from shoal.model.objects import Task
+from shoal.model.specs import ServiceSpec
+from shoal.model.volumes import calls
+from shoal.model.volumes.standby import NodePool
+from shoal.rpc.relay import NodeEnd
+
+_log = structlog.get_logger(__name__)
+
+
+class NodeStandby:
+    """Implements `TaskPool`. `private` is a directory in memory that only root can read."""
+
+    def __init__(
+        self, engine: RuncEngine, parts: NodeParts, staged: StagedCopies, private: Path, ask: AskForPromise
+    ) -> None:
+        self._parts = parts
+        self._places = engine.volumes.pool
+        self._file = PoolFile(self._places)
+        self._pooling = Pooling(engine, parts, staged)
+        self._copies = StandbyCopies(engine, parts, staged, self._pooling)
+        self._lease = NodeLease(engine, parts.clock, self._pooling, private, ask)
+        self._is_wanted = True
+        self._tending = asyncio.Lock()
+        self._tidying: asyncio.Task[None] | None = None
+
+    async def run(self) -> None:
+        try:
+            await supervise("lease of the pool", self._lease.run)
+        finally:
+            await cancel_and_wait(self._tidying)
+
+    # -- for tasks and backups
+
+    async def admit(self, task: Task, spec: ServiceSpec, container: Container) -> None:
+        if not self._is_wanted or not is_pooled(spec) or not self._places.is_mounted:
+            return
+        sources = list(pooled_sources(spec, task.service_id, task.slot))
+        if is_replicated(spec) and has_one_slot(spec) and not ONE_OFF.is_set(spec.labels):
+            # once the task writes to one of these, it is data
+            anonymous = filter(is_anonymous, container.config.mounts)
+            sources += [mount.source for mount in anonymous if not is_replaceable(spec, mount.target)]
+        await self._pooling.admit(sources, stack_label(spec))
+
+    async def bind_to_lease(self, container: Container, waiting: Callable[[], None]) -> None:
+        await self._lease.bind(container, waiting)
+
+    def has_lost_lease(self, container_id: str) -> bool:
+        return self._lease.has_ended(container_id)
+
+    async def has_together(self, sources: Collection[str]) -> bool:
+        stacks = await in_own_thread(self._pooling.stacks)
+        if not stacks.keys() >= set(sources) or len({stacks[source] for source in sources}) != 1:
+            return False
+        return not (await in_own_thread(self._file.space)).is_short
+
+    def snapshot_for_backup(self, sources: Collection[str]) -> contextlib.AbstractAsyncContextManager[Sequence[Path]]:
+        return self._copies.for_backup(sources)
+
+    # -- for the leader
+
+    async def handle(self, end: NodeEnd, receive: Receive, call: calls.PoolCall) -> None:
+        """Answer a request. Raises ShoalError."""
+        try:
+            if isinstance(call, calls.SendSnapshot):
+                self._require_pool()
+                await self._copies.send(end, receive, call)
+            else:
+                await end.send(await self._answer(end, receive, call) or Done())
+        except OSError as error:
+            raise ShoalError(f"on {socket.gethostname()}: {error}") from None
+
+    async def _answer(self, end: NodeEnd, receive: Receive, call: calls.PoolCall) -> calls.DataResponse | None:
+        match call:
+            case calls.CheckPool():
+                await in_own_thread(self._file.check_can_exist)
+            case calls.ReadPool():
+                return await in_own_thread(self._report)
+            case calls.TendPool():
+                return await self._tend(call)
+            case calls.OfferPoolLease():
+                await self._take_lease(end, receive)
+            case _:
+                self._require_pool()
+                await self._work_in_pool(end, receive, call)
+        return None
+
+    async def _work_in_pool(self, end: NodeEnd, receive: Receive, call: calls.PoolCall) -> None:
+        match call:
+            case calls.MoveWithinNode():
+                await self._pooling.move(end, receive, call)
+            case calls.StageInPool():
+                await self._pooling.stage(call)
+            case calls.ReceiveSnapshot():
+                await self._copies.receive(end, receive, call)
+            case calls.KeepStandbyCopy():
+                await self._copies.keep_copy(call.snapshot)
+            case calls.KeepSnapshot():
+                await self._copies.keep_before_deployment(call)
+            case calls.CloneSnapshot():
+                await self._copies.clone(call)
+            case _:
+                raise InvalidArgument(f"{type(call).__name__} can't begin a request")
+
+    def _require_pool(self) -> None:
+        if not self._places.is_mounted:
+            raise ShoalError(f"the pool of {socket.gethostname()} isn't mounted: see shoal status")
+
+    async def _take_lease(self, end: NodeEnd, receive: Receive) -> None:
+        requested_at_seconds = self._parts.clock.boot_seconds()
+        await end.send(Done())
+        granted = await receive()
+        if not isinstance(granted, calls.GrantPoolLease):
+            raise InvalidArgument("an offer of a lease must be followed by the lease")
+        await uninterrupted(self._lease.grant(granted.terms, requested_at_seconds))
+
+    async def _tend(self, call: calls.TendPool) -> calls.PoolFound:
+        async with self._tending:
+            self._is_wanted = call.is_wanted
+            try:
+                if call.is_wanted and not self._places.exists:
+                    await uninterrupted(in_own_thread(self._file.create))
+                elif not self._places.is_mounted:
+                    await uninterrupted(in_own_thread(self._file.open))
+            except (ShoalError, OSError) as error:
+                return calls.PoolFound(pool=NodePool(error=str(error)), has_lease=bool(self._lease.terms.duration_ns))
+            if self._places.exists and (self._tidying is None or self._tidying.done()):
+                self._tidying = asyncio.create_task(self._tidy(call), name="tidying the pool")
+            return await in_own_thread(self._report)
+
+    async def _tidy(self, call: calls.TendPool) -> None:
+        try:
+            await in_own_thread(self._copies.remove_needless, call.standby_keys)
+            await in_own_thread(self._pooling.remove_unfinished)
+            is_empty = not call.is_wanted and not await in_own_thread(self._pooling.entries)
+            await self._pooling.move_spare_copies_out(of_volumes=is_empty)
+            async with self._tending:
+                if is_empty and not self._is_wanted and not self._lease.terms.duration_ns:
+                    await uninterrupted(in_own_thread(self._remove_pool))
+        except (ShoalError, OSError) as error:
+            _log.warning("cannot tidy the pool", reason=str(error))
+
+    def _remove_pool(self) -> None:
+        if self._places.mounted():
+            return
+        # what has no place any more, as when somebody has renamed a folder's stub, may still be data
+        for entry in self._places.mount.glob(f"{LIVE}/*/*"):
+            kept = self._places.data_root / set_aside.DIRECTORY / f"pool-{entry.name}"
+            kept.mkdir(mode=0o700, parents=True, exist_ok=True)
+            (kept / set_aside.NOTE).write_text(f"{entry}: it was in the pool, but at no volume's or folder's place\n")
+            run("cp", "-aT", "--", entry, kept / entry.name)
+            run("sync", "--file-system", kept)
+        self._file.remove()
+
+    def _report(self) -> calls.PoolFound:
+        has_lease = bool(self._lease.terms.duration_ns)
+        if not self._places.exists:
+            return calls.PoolFound(has_lease=has_lease)
+        self._require_pool()
+        pool = NodePool(stacks=self._pooling.stacks(), is_short_of_space=self._file.space().is_short)
+        return calls.PoolFound(pool=pool, snapshots=self._copies.list(), has_lease=has_lease)

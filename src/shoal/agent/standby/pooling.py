@@ -1,0 +1,267 @@
+"""Moves volumes and folders into this node's pool, and out of it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+import socket
+import tempfile
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping
+from pathlib import Path
+
+import structlog
+
+from shoal.agent.node_parts import NodeParts
+from shoal.agent.volumes.pieces import Receive
+from shoal.agent.volumes.staging import StagedCopies
+from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, users
+from shoal.core.services.data_sources import is_folder, is_part_of
+from shoal.engine.engine import RuncEngine
+from shoal.engine.pool_places import LIVE, UNFINISHED
+from shoal.engine.volumes.local_volumes import DATA, exchange
+from shoal.engine.volumes.pool.pool_file import PoolFile, run
+from shoal.engine.volumes.pool.snapshots import PoolSnapshots, stack_of
+from shoal.engine.volumes.stamp_files import ATTRIBUTE
+from shoal.engine.volumes.transfer.changes import flush, usage_of
+from shoal.engine.volumes.transfer.folders import HostFolders, copy_name, place_for_new
+from shoal.engine.volumes.transfer.rsync import Passes
+from shoal.errors import Conflict, InvalidArgument, ShoalError, Unavailable
+from shoal.lib.disk.trees import remove_tree
+from shoal.lib.files import sync_directory
+from shoal.lib.threads import in_own_thread, uninterrupted
+from shoal.model.base import Done
+from shoal.model.containers.container import Container, RunStatus
+from shoal.model.volumes import calls
+from shoal.rpc.relay import NodeEnd
+
+_log = structlog.get_logger(__name__)
+
+# the longest that tasks stay stopped, besides the time that they take to stop
+MAX_STILL_SECONDS = 300.0
+_OLD_FOLDER = re.compile(r".*\.old-\d{8}-\d{6}")
+
+
+class _Relocation:
+    """One directory on its way. `entry` is empty if it leaves the pool."""
+
+    def __init__(self, place: Path, target: Path, entry: str) -> None:
+        self.place = place
+        self.target = target
+        self.entry = entry
+        self.passes = Passes(place)
+
+
+class Pooling:
+    """All methods raise ShoalError and OSError. After those, and after a crash, the data is whole at its place."""
+
+    def __init__(self, engine: RuncEngine, parts: NodeParts, staged: StagedCopies) -> None:
+        self._engine = engine
+        self._parts = parts
+        self._staged = staged
+        self._places = engine.volumes.pool
+        self._file = PoolFile(self._places)
+        self._snapshots = PoolSnapshots(self._places)
+        self._moving: set[str] = set()
+        self._unfinished: set[Path] = set()
+        self._admitting = asyncio.Lock()
+
+    def entries(self) -> dict[str, str]:
+        """Return the entry of each volume and folder that is in the pool. Blocking."""
+        mounted = self._places.mounted()
+        places = {volume.name: Path(volume.mountpoint) for volume in self._engine.volumes.local() if not volume.options}
+        places |= {folder: Path(folder) for folder in self._places.folders() if not _OLD_FOLDER.fullmatch(folder)}
+        return {source: mounted[place.resolve()] for source, place in places.items() if place.resolve() in mounted}
+
+    def stacks(self) -> dict[str, str]:
+        """Return the stack of each volume and folder that is in the pool. Blocking."""
+        return {source: stack_of(entry) for source, entry in self.entries().items()}
+
+    async def admit(self, sources: Collection[str], stack: str) -> None:
+        """Put data that no task has used yet into the pool, so that no restart is needed for that."""
+        async with self._admitting:
+            pooled, stamped = await in_own_thread(self.entries), self._parts.stamps.report().stamps
+            for source in sources:
+                if source in stamped or is_part_of(source, pooled) or self._running_users((source,)):
+                    continue
+                try:
+                    relocating = self._relocating({source: stack}, is_leaving=False)
+                    async with relocating as relocations, self._parts.gates.holding((source,)):
+                        await self._finish(relocations)
+                except (ShoalError, OSError) as error:
+                    # the leader tries again, and reports it
+                    _log.warning("new data stays outside the pool", source=source, reason=str(error))
+
+    async def move(self, end: NodeEnd, receive: Receive, call: calls.MoveWithinNode) -> None:
+        pooled = await in_own_thread(self.entries)
+        due = {source: stack for source, stack in call.stacks.items() if (source in pooled) == call.is_leaving}
+        refuse_standalone_users(self._running_users(due))
+        async with self._relocating(due, call.is_leaving) as relocations:
+            for relocation in relocations.values():
+                # the second pass takes what has changed during the first, which may have been long
+                flaws = [await relocation.passes.to_directory(relocation.target, is_last=False) for _ in range(2)]
+                if not relocation.passes.has_passed:
+                    raise ShoalError(f"rsync failed: {flaws[-1]}")
+                await in_own_thread(flush, relocation.target)
+            await end.send(Done())
+            if not isinstance(await receive(), calls.FinishWithinNode):
+                raise InvalidArgument("a move within a node must be finished on its stream")
+            try:
+                async with asyncio.timeout(MAX_STILL_SECONDS), self._parts.gates.holding(due):
+                    await self._stop_users(end, due)
+                    await self._finish(relocations)
+            except TimeoutError:
+                raise Conflict(f"its services would have been away for more than {MAX_STILL_SECONDS:g} s") from None
+
+    async def stage(self, call: calls.StageInPool) -> None:
+        for source, stack in call.stacks.items():
+            place = self._staged.of_move(call.move_id) / copy_name(source) / DATA
+            if not await asyncio.to_thread(place.is_file) and not self._places.entry_at(place):
+                await asyncio.to_thread(place.mkdir, parents=True, exist_ok=True)
+                await self.fill(place, place, stack)
+
+    async def fill(self, place: Path, origin: Path, stack: str) -> None:
+        """Make a place in the staging area a directory of the pool, with the files of `origin`."""
+        is_in_pool = origin.is_relative_to(self._places.mount.resolve())
+        size_bytes = 0 if is_in_pool else (await in_own_thread(usage_of, origin)).size_bytes
+        async with self._new_entry(place, stack, size_bytes) as relocation:
+            # in the pool, the files share their blocks with the snapshot, so that their size doesn't matter
+            copy = ("cp", "-aT", "--reflink=auto", "--", origin, relocation.target)
+            await uninterrupted(in_own_thread(run, *copy))
+            await uninterrupted(in_own_thread(self._switch, relocation))
+
+    async def move_spare_copies_out(self, *, of_volumes: bool) -> None:
+        """Move out the earlier data of folders, so that people can delete it; `of_volumes`: and that of volumes."""
+        staging_area, mounted = self._staged.staging_area, await in_own_thread(self._places.mounted)
+        spare = [Path(folder) for folder in self._places.folders() if _OLD_FOLDER.fullmatch(folder)]
+        if of_volumes:
+            spare += [path / DATA for path, _ in (*staging_area.old_copies(), *staging_area.replaced_copies())]
+        for place in (each.resolve() for each in spare if each.resolve() in mounted):
+            async with self._leaving(place) as relocation:
+                await relocation.passes.to_directory(relocation.target, is_last=True)
+                await uninterrupted(in_own_thread(self._switch, relocation))
+
+    def remove_unfinished(self) -> None:
+        """Remove the entries that an earlier daemon was filling. Blocking."""
+        for path in self._places.mount.glob(f"{LIVE}/*/*{UNFINISHED}"):
+            if path not in self._unfinished:
+                remove_tree(path)
+
+    def _running_users(self, sources: Collection[str]) -> list[Container]:
+        """Readers count too: they would go on seeing the directory that is about to be deleted."""
+        return [each for each in users(self._engine, sources) if each.state.status == RunStatus.RUNNING]
+
+    async def _stop_users(self, end: NodeEnd, sources: Collection[str]) -> None:
+        refuse_standalone_users(self._running_users(sources))
+        if self._running_users(sources):
+            await end.send(calls.StopWanted())
+        while running := self._running_users(sources):
+            with contextlib.suppress(ShoalError):
+                await self._engine.wait(running[0].id)
+
+    @contextlib.asynccontextmanager
+    async def _relocating(self, stacks: Mapping[str, str], is_leaving: bool) -> AsyncIterator[dict[str, _Relocation]]:
+        async with contextlib.AsyncExitStack() as stack:
+            stack.enter_context(self._exclusively(stacks))
+            relocations = {}
+            for source, stack_name in stacks.items():
+                place = await in_own_thread(self._checked_place, source)
+                if is_leaving:
+                    relocations[source] = await stack.enter_async_context(self._leaving(place))
+                else:
+                    size_bytes = (await in_own_thread(usage_of, place)).size_bytes
+                    relocations[source] = await stack.enter_async_context(
+                        self._new_entry(place, stack_name, size_bytes)
+                    )
+            yield relocations
+
+    @contextlib.contextmanager
+    def _exclusively(self, sources: Collection[str]) -> Iterator[None]:
+        if not self._moving.isdisjoint(sources):
+            raise Unavailable(f"{socket.gethostname()} is moving this data already")
+        self._moving.update(sources)
+        try:
+            yield
+        finally:
+            self._moving.difference_update(sources)
+
+    def _checked_place(self, source: str) -> Path:
+        if is_folder(source):
+            HostFolders(self._staged.staging_area).check_replaceable(source)
+        place = Path(plain_volume(self._engine, source).mountpoint).resolve()
+        self._places.require(place)
+        return place
+
+    @contextlib.asynccontextmanager
+    async def _new_entry(self, place: Path, stack: str, size_bytes: int) -> AsyncIterator[_Relocation]:
+        await in_own_thread(self._file.grow, size_bytes)
+        entry = await in_own_thread(self._snapshots.new_entry, stack)
+        unfinished = self._places.mount / f"{entry}{UNFINISHED}"
+        self._unfinished.add(unfinished)
+        try:
+            (unfinished / DATA).mkdir(parents=True)
+            yield _Relocation(place, unfinished / DATA, entry)
+        finally:
+            await uninterrupted(in_own_thread(self._remove_spare, place))
+            await uninterrupted(in_own_thread(remove_tree, unfinished))
+            self._unfinished.discard(unfinished)
+
+    @contextlib.asynccontextmanager
+    async def _leaving(self, place: Path) -> AsyncIterator[_Relocation]:
+        self._staged.staging_area.check_space((await in_own_thread(usage_of, place)).size_bytes)
+        await in_own_thread(self._remove_spare, place)
+        place_for_new(place).mkdir()
+        try:
+            async with self._staged.sparing_disk(""):
+                yield _Relocation(place, place_for_new(place), "")
+        finally:
+            await uninterrupted(in_own_thread(self._remove_spare, place))
+
+    def _remove_spare(self, place: Path) -> None:
+        """Remove what is beside a place: a copy that wasn't finished, or the data that a copy has replaced."""
+        spare = place_for_new(place)
+        self._places.delete(spare)
+        self._places.delete_below(spare)
+        remove_tree(spare)
+
+    async def _finish(self, relocations: Mapping[str, _Relocation]) -> None:
+        """Make the last pass and switch, while no task can start."""
+        before = self._starts_of_users(relocations)
+        for source, relocation in relocations.items():
+            await relocation.passes.to_directory(relocation.target, is_last=True)
+            if self._running_users(relocations) or self._starts_of_users(relocations) - before:
+                raise Conflict("a container has used the data while it had to be still")
+            await uninterrupted(in_own_thread(self._switch_source, source, relocation))
+
+    def _starts_of_users(self, sources: Collection[str]) -> set[int]:
+        return {container.state.started_at_ns for container in users(self._engine, sources)} - {0}
+
+    def _switch_source(self, source: str, relocation: _Relocation) -> None:
+        if not is_folder(source):
+            self._switch(relocation)
+            return
+        self._places.note_folder(source)
+        # a ledger knows its folder by the inode, which is about to change
+        with tempfile.TemporaryDirectory(dir=self._places.root) as carried:
+            self._engine.ledgers.pack(source, Path(carried))
+            self._switch(relocation)
+            self._engine.ledgers.adopt(source, Path(carried))
+
+    def _switch(self, relocation: _Relocation) -> None:
+        """Put the copy in the place of the data by one exchange. What was there is then the place's spare."""
+        place, spare = relocation.place, place_for_new(relocation.place)
+        with contextlib.suppress(OSError):
+            os.setxattr(relocation.target, ATTRIBUTE, os.getxattr(place, ATTRIBUTE))
+        flush(relocation.target)
+        if relocation.entry:
+            self._remove_spare(place)
+            relocation.target.parent.rename(self._places.mount / relocation.entry)
+            flush(self._places.mount)
+            self._places.make_stub(spare, relocation.entry)
+        self._places.detach(place)
+        try:
+            exchange(spare, place)
+            sync_directory(place.parent)
+        finally:
+            self._places.attach(place)

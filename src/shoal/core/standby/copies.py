@@ -1,0 +1,139 @@
+"""Decides which standby copies there are, which node holds each, and when one must not be replaced.
+
+Say `shop` has its database and its uploads on A. Its copy goes to B, the next node that could run it. If B is lost, C
+gets a new copy, and B's counts until that is complete.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.copies.damage import damage_obstacle
+from shoal.core.data.volumes.moves.groups import group_of
+from shoal.core.data.volumes.moves.obstacles import conflicting_move
+from shoal.core.services.constraint import may_run_on
+from shoal.core.services.data_sources import is_part_of
+from shoal.core.settings.swarm import STANDBY_FAILOVER
+from shoal.core.standby.pooling import is_standby_on
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.lib.units import SECOND_NS
+from shoal.model.objects import Node, Service, node_name
+from shoal.model.states import Availability, NodeState
+from shoal.model.volumes.records import CopyState
+from shoal.model.volumes.standby import NODE_POOLS, STANDBYS, PoolSnapshot, Standby, standby_key
+
+ROUND_SECONDS = 5.0
+PROMISED_AGE_NS = 15 * SECOND_NS
+# An older copy is a finding, and no automatic failover uses it. A burst of writes shouldn't wake anybody.
+OVERDUE_AGE_NS = 60 * SECOND_NS
+# how long a standby node may be down before another one gets a whole new copy
+STANDBY_PATIENCE_NS = 60 * SECOND_NS
+DEPLOYMENTS_KEPT = 3
+DEPLOYMENT_SNAPSHOT_KEPT_NS = 24 * 3600 * SECOND_NS
+
+
+def data_on(catalog: Catalog, sources: Sequence[str], node_id: str) -> tuple[str, ...]:
+    """Return those of these volumes and folders for which a slot still depends on a node, even a removed one."""
+    known = [source for source in catalog.sources() if is_part_of(source, sources)]
+    bindings = [binding for source in known for binding in catalog.bindings_in_force(source)]
+    needed = [binding.source for binding in bindings if binding.node_id == node_id]
+    return tuple(source for source in sources if any(is_part_of(each, (source,)) for each in needed))
+
+
+def wanted_standbys(view: SwarmView) -> dict[str, Standby]:
+    """Return the records that there should be, by their keys. A copy stays as long as a slot needs what it has."""
+    if not is_standby_on(view):
+        return {}
+    catalog, stored = Catalog(view), STANDBYS.all(view)
+    wanted = {key: standby for key, standby in stored.items() if data_on(catalog, standby.sources, standby.node_id)}
+    for node_id, pool in NODE_POOLS.all(view).items():
+        for source in data_on(catalog, tuple(pool.stacks), node_id):
+            key = standby_key(node_id, pool.stacks[source])
+            new = Standby(node_id=node_id, hostname=node_name(view.node(node_id), node_id), stack=pool.stacks[source])
+            wanted[key] = stored.get(key, new)
+    return wanted
+
+
+def sources_to_copy(view: SwarmView, standby: Standby) -> tuple[str, ...]:
+    """Return what the next copy must have: the data in the pool, and what the last copy has that a service misses."""
+    catalog, pool = Catalog(view), NODE_POOLS.get(view, standby.node_id)
+    pooled = [source for source, stack in pool.stacks.items() if stack == standby.stack] if pool is not None else []
+    missed = [source for source in standby.sources if _is_missed(view, catalog, source, standby.node_id)]
+    return data_on(catalog, sorted({*pooled, *missed}), standby.node_id)
+
+
+def _is_missed(view: SwarmView, catalog: Catalog, source: str, node_id: str) -> bool:
+    copy = catalog.copy_on(source, node_id)
+    has_service = any(view.service_named(binding.service_name) for binding in catalog.bindings_in_force(source))
+    return has_service and copy.state == CopyState.LOST and not copy.is_accepted
+
+
+def reason_to_keep_copy(view: SwarmView, standby: Standby, sources: tuple[str, ...]) -> str:
+    """Return why a node's data must not replace its standby copy now."""
+    move = conflicting_move(view, sources, ())
+    if move is not None and (move.is_from_pool or move.holds_tasks):
+        return f"volume {move.volumes[0]} is being {move.participle}"
+    return damage_obstacle(view, sources, standby.node_id)
+
+
+def services_of_copy(view: SwarmView, standby: Standby) -> list[Service]:
+    sources = standby.sources or sources_to_copy(view, standby)
+    by_id = {user.service.id: user.service for user in group_of(view, sources, standby.node_id).users}
+    return list(by_id.values())
+
+
+def standby_services(view: SwarmView, node_id: str) -> Iterator[Service]:
+    """Yield the services that a failover would bring to a node. It pulls their images beforehand."""
+    for standby in STANDBYS.all(view).values():
+        if standby.standby_id == node_id:
+            yield from services_of_copy(view, standby)
+
+
+def choose_standby(view: SwarmView, standby: Standby, now_ns: int) -> Node | None:
+    """Return the node that gets the next round of a copy.
+
+    The order of the nodes' numbers gives all stacks of a node the same standby, which those need that share a volume.
+    """
+    services, pools, origin = services_of_copy(view, standby), NODE_POOLS.all(view), view.node(standby.node_id)
+    cluster = view.cluster()
+    # a node that is cut off from the leader can only ask managers for their promise
+    needs_manager = cluster is not None and bool(STANDBY_FAILOVER.of(cluster.spec.labels))
+
+    def is_usable(node: Node) -> bool:
+        if node.id == standby.node_id or node.id not in pools or pools[node.id].error:
+            return False
+        if node.spec.availability == Availability.DRAIN and node.id != standby.standby_id:
+            return False
+        is_given_up = is_down(node) and now_ns - node.meta.updated_at_ns > STANDBY_PATIENCE_NS
+        return node.status.state == NodeState.READY or (node.id == standby.standby_id and not is_given_up)
+
+    def rank(node: Node) -> tuple[int, ...]:
+        return (
+            node.id == standby.refused_by or pools[node.id].is_short_of_space,
+            not all(may_run_on(service.spec, node) for service in services),
+            node.spec.availability == Availability.DRAIN,
+            needs_manager and node.manager_status is None,
+            node.id != standby.standby_id,
+            origin is not None and node.number < origin.number,
+            node.number,
+        )
+
+    return min(filter(is_usable, view.nodes()), key=rank, default=None)
+
+
+def needless_snapshots(
+    snapshots: Sequence[PoolSnapshot], own_id: str, standby_keys: Sequence[str], now_ns: int
+) -> list[PoolSnapshot]:
+    """Return what a node removes of its snapshots, which are sorted by their age. `standby_keys`: those that stay."""
+    needless = []
+    for position, snapshot in enumerate(snapshots):
+        if not snapshot.deployment:
+            is_needed = standby_key(snapshot.origin_id or own_id, snapshot.stack) in standby_keys
+        else:
+            later = [other for other in snapshots[position + 1 :] if other.deployment and other.stack == snapshot.stack]
+            is_needed = len(later) < DEPLOYMENTS_KEPT and now_ns - snapshot.at_ns < DEPLOYMENT_SNAPSHOT_KEPT_NS
+        if not is_needed:
+            needless.append(snapshot)
+    return needless

@@ -1,0 +1,156 @@
+"""Turns the standby copies of a lost node into restores, or says why one can't be used."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from shoal.core.data.backups.inventory import inventory
+from shoal.core.data.backups.restores import refuse_other_users
+from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.moves.groups import Group, group_of
+from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obstacle
+from shoal.core.data.volumes.moves.requests import refuse_conflicting_move
+from shoal.core.deployments.history import last_deployment, services_of
+from shoal.core.services.data_sources import is_part_of
+from shoal.core.standby.copies import data_on
+from shoal.core.standby.pooling import is_pooled
+from shoal.core.tasks.data_texts import source_text
+from shoal.core.view import SwarmView
+from shoal.errors import Conflict
+from shoal.lib.units import format_time
+from shoal.model.base import replace
+from shoal.model.objects import node_name
+from shoal.model.stacks.deployed_services import ServiceKind
+from shoal.model.stacks.effects import Effect, Kind
+from shoal.model.states import TaskState
+from shoal.model.volumes.moves import Move
+from shoal.model.volumes.standby import POOL, STANDBYS, FailoverPlan, PoolSnapshot, Standby
+
+
+class Failover(NamedTuple):
+    """`move` is None if the plan has an obstacle."""
+
+    plan: FailoverPlan
+    move: Move | None = None
+
+
+def standbys_of(view: SwarmView, node_id: str) -> list[Standby]:
+    """Return the copies of a node that have data which a slot still needs."""
+    catalog = Catalog(view)
+    of_node = (standby for _, standby in sorted(STANDBYS.all(view).items()) if standby.node_id == node_id)
+    return [standby for standby in of_node if not standby.standby_id or data_on(catalog, standby.sources, node_id)]
+
+
+def failover_obstacle(view: SwarmView, standby: Standby, now_ns: int) -> str:
+    """Return why a failover of this copy would be refused."""
+    target = view.node(standby.standby_id)
+    if target is None:
+        return "it has no standby copy"
+    if obstacle := node_obstacle(target):
+        return f"its standby {obstacle}"
+    group, needed = _group_and_data(view, standby)
+    beside = (other for other in standbys_of(view, standby.node_id) if other.standby_id == target.id)
+    copied = [source for other in beside for source in other.sources]
+    for source in needed:
+        if not is_part_of(source, copied):
+            return f"its services also need {source_text(source)}, of which {node_name(target, target.id)} has no copy"
+    draft = Move(id="", volumes=needed, source_id=_source_id(view, standby), target_id=target.id, started_at_ns=now_ns)
+    try:
+        refuse_other_users(view, draft, needed, target)
+    except Conflict as error:
+        return error.message
+    return placement_obstacle(view, group, standby.node_id, target, now_ns)
+
+
+def plan_failovers(
+    view: SwarmView, node_id: str, copies: Mapping[str, PoolSnapshot], move_ids: Iterator[str], now_ns: int
+) -> list[Failover]:
+    """Return a failover for each stack of a node. `copies`: what the standby nodes have, by the keys of their records.
+
+    Stacks that share a volume have one failover.
+    """
+    standbys, failovers = standbys_of(view, node_id), []
+    restored: set[str] = set()
+    for standby in standbys:
+        if standby.sources and restored.issuperset(data_on(Catalog(view), standby.sources, node_id)):
+            continue
+        beside = [copies[each.key] for each in standbys if each.key in copies and each.standby_id == standby.standby_id]
+        try:
+            failover = _failover(view, standby, beside, next(move_ids), now_ns)
+        except Conflict as error:
+            failover = Failover(FailoverPlan(stack=standby.stack, volumes=standby.sources, obstacle=error.message))
+        failovers.append(failover)
+        restored.update(failover.move.volumes if failover.move is not None else ())
+    return failovers
+
+
+def _failover(view: SwarmView, standby: Standby, copies: Sequence[PoolSnapshot], move_id: str, now_ns: int) -> Failover:
+    """Raises Conflict."""
+    if obstacle := failover_obstacle(view, standby, now_ns):
+        raise Conflict(obstacle)
+    group, needed = _group_and_data(view, standby)
+    target = node_name(view.node(standby.standby_id), standby.standby_id)
+    refuse_conflicting_move(view, group.volumes, (standby.standby_id,))
+    by_source = {source: copy for copy in copies for source in copy.sources}
+    for source in needed:
+        if source not in by_source:
+            raise Conflict(f"node {target} has not named a copy of {source_text(source)}: see shoal status")
+    # what a slot only reads may have been filled by hand, but must not replace a volume that the target has
+    on_target = [name for node in view.nodes() if node.id == standby.standby_id for name in node.volumes or ()]
+    only_read = [name for name in group.volumes if name in by_source and name not in on_target]
+    volumes = tuple(sorted({*needed, *(name for name in only_read if not Catalog(view).firm_bindings(name))}))
+    at_ns = min(by_source[source].at_ns for source in volumes)
+    stacks = sorted({by_source[source].stack for source in volumes} - {""})
+    steps = tuple(name for stack in stacks for name in _steps_completed_since(view, stack, at_ns))
+    deployments = filter(None, (last_deployment(view, stack) for stack in stacks))
+    move = Move(
+        id=move_id,
+        volumes=volumes,
+        source_id=_source_id(view, standby),
+        target_id=standby.standby_id,
+        started_at_ns=now_ns,
+        slots=group.slots,
+        repository=POOL,
+        snapshots={source: by_source[source].id for source in volumes},
+        repeated_steps=steps,
+    )
+    plan = FailoverPlan(stack=standby.stack, volumes=volumes, target=target, at_ns=at_ns, move_id=move_id)
+    is_older = bool(steps) or any(deployment.at_ns > at_ns for deployment in deployments)
+    return Failover(replace(plan, is_older_than_release=is_older, repeated_steps=steps), move)
+
+
+def loss_of(plan: FailoverPlan, hostname: str) -> Effect:
+    moment = f"{format_time(plan.at_ns)[:19].replace('T', ' ')} UTC"
+    return Effect(
+        kind=Kind.WRITES_ARE_LOST,
+        text=f"{', '.join(plan.volumes)} go back to {moment}",
+        loss=f"all writes to {', '.join(plan.volumes)} after {moment}",
+        remedy=f"if {hostname} is only cut off, it may still take writes, which are lost too: switch it off first",
+    )
+
+
+def data_without_copy(view: SwarmView, node_id: str) -> list[str]:
+    """Return what services have on a node, and a failover leaves there. The members of a quorum look after theirs."""
+    copied = [source for standby in standbys_of(view, node_id) for source in standby.sources]
+    items = (item for item in inventory(view) if item.node_id == node_id and is_pooled(item.service.spec))
+    return sorted({item.name for item in items if not is_part_of(item.name, copied)})
+
+
+def _source_id(view: SwarmView, standby: Standby) -> str:
+    return standby.node_id if view.node(standby.node_id) is not None else ""
+
+
+def _group_and_data(view: SwarmView, standby: Standby) -> tuple[Group, tuple[str, ...]]:
+    """Return the slots that a failover moves, and the data that they have on the lost node."""
+    catalog = Catalog(view)
+    group = group_of(view, data_on(catalog, standby.sources, standby.node_id), _source_id(view, standby))
+    return group, data_on(catalog, group.volumes, standby.node_id)
+
+
+def _steps_completed_since(view: SwarmView, stack: str, at_ns: int) -> Iterator[str]:
+    for service in services_of(view, stack):
+        is_step = service.deployed is not None and service.deployed.kind == ServiceKind.ONE_SHOT
+        completed = [task for task in view.tasks_of_service(service.id) if task.status.state == TaskState.COMPLETE]
+        if is_step and any(task.status.applied_at_ns > at_ns for task in completed):
+            yield service.spec.name

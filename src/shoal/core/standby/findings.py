@@ -1,0 +1,113 @@
+"""The findings about pools and standby copies, and what the loss of a node would cost in spite of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from shoal.core.data.backups.inventory import inventory
+from shoal.core.data.backups.redis import keeps_writes_in_memory
+from shoal.core.services.data_sources import is_part_of
+from shoal.core.standby.copies import OVERDUE_AGE_NS, PROMISED_AGE_NS, choose_standby, services_of_copy
+from shoal.core.standby.failover import failover_obstacle, standbys_of
+from shoal.core.standby.leases import failover_after_ns, wanted_lease
+from shoal.core.standby.pooling import is_pooled, is_standby_on, pool_of, pooled_sources
+from shoal.core.tasks.data_texts import source_text
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.lib.units import format_time
+from shoal.model.findings import causes
+from shoal.model.objects import Node, node_name
+from shoal.model.status.finding import Finding
+from shoal.model.volumes.standby import NODE_POOLS, POOL_LEASES, STANDBYS, Standby
+
+
+class Protection(NamedTuple):
+    """What a failover would save of a volume or folder. `lost_ns`: how far back it would go."""
+
+    standby: str
+    lost_ns: int
+    obstacle: str
+    is_automatic: bool
+
+
+def protection_of(view: SwarmView, source: str, node_id: str, now_ns: int) -> Protection | None:
+    for standby in standbys_of(view, node_id):
+        if is_part_of(source, standby.sources):
+            lost_ns = now_ns - standby.behind_since_ns if standby.behind_since_ns else PROMISED_AGE_NS
+            name = node_name(view.node(standby.standby_id), standby.standby_id)
+            obstacle = failover_obstacle(view, standby, now_ns) or standby.start_obstacle
+            lease = POOL_LEASES.get(view, node_id)
+            is_automatic = lease is not None and not lease.error and lost_ns <= OVERDUE_AGE_NS
+            return Protection(name, lost_ns, obstacle, is_automatic)
+    return None
+
+
+def standby_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
+    for node_id, pool in NODE_POOLS.all(view).items():
+        node = view.node(node_id)
+        if node is None or is_down(node):
+            continue
+        if pool.error:
+            yield causes.FAILING_POOL.about(node, why=pool.error)
+        elif pool.is_short_of_space:
+            yield causes.FULL_POOL.about(node)
+        if not is_standby_on(view):
+            for source, error in pool.move_errors.items():
+                yield causes.STILL_POOLED.about(source, node=node_name(node, node_id), node_id=node_id, why=error)
+        yield from _lease_findings(view, node)
+    if not is_standby_on(view):
+        return
+    for standby in STANDBYS.all(view).values():
+        node = view.node(standby.node_id)
+        if node is not None and not is_down(node):
+            yield from _copy_findings(view, standby, now_ns)
+    yield from _uncopied_findings(view)
+
+
+def _copy_findings(view: SwarmView, standby: Standby, now_ns: int) -> Iterator[Finding]:
+    services = services_of_copy(view, standby)
+    names, subject = [service.spec.name for service in services], standby.stack or standby.hostname
+    what = f"{f'stack {standby.stack}' if standby.stack else 'the services'} on node {standby.hostname}"
+    why = standby.error or "it is still being copied"
+    if choose_standby(view, standby, now_ns) is None:
+        why = "no other node with a pool is up and not drained"
+    if not standby.standby_id:
+        yield causes.NO_STANDBY.about(subject, services=names, what=what, why=why, key=standby.key)
+        return
+    if standby.behind_since_ns and now_ns - standby.behind_since_ns > OVERDUE_AGE_NS:
+        moment = f"{format_time(standby.behind_since_ns)[:19].replace('T', ' ')} UTC"
+        since_ns = standby.behind_since_ns + OVERDUE_AGE_NS
+        yield causes.LAGGING_STANDBY.about(
+            subject, since_ns, services=names, what=what, moment=moment, why=why, key=standby.key
+        )
+    elif obstacle := failover_obstacle(view, standby, now_ns) or standby.start_obstacle:
+        yield causes.REFUSED_FAILOVER.about(subject, services=names, what=what, why=obstacle, key=standby.key)
+    for service in services:
+        if keeps_writes_in_memory(service.spec):
+            yield causes.UNWRITTEN_DATA.about(service)
+
+
+def _uncopied_findings(view: SwarmView) -> Iterator[Finding]:
+    """Name the data that is in no pool, unless it is just about to enter one."""
+    for item in inventory(view):
+        spec, pool = item.service.spec, pool_of(view, item.node_id)
+        if not is_pooled(spec) or not item.node_id or is_part_of(item.name, pool.stacks):
+            continue
+        why = pool.error or pool.move_errors.get(item.name) or "it has yet to enter the pool"
+        if not any(is_part_of(item.name, pooled_sources(spec, item.service.id, slot)) for slot in (item.slot, 1)):
+            why = "only plain volumes, and folders that Shoal has created, are copied"
+        what = f"{source_text(item.name)} on node {node_name(view.node(item.node_id), item.node_id)}"
+        key = f"{item.node_id}/{item.name}"
+        yield causes.NO_STANDBY.about(item.name, services=(spec.name,), what=what, why=why, key=key)
+
+
+def _lease_findings(view: SwarmView, node: Node) -> Iterator[Finding]:
+    has_copy = any(standby.standby_id for standby in standbys_of(view, node.id))
+    if not failover_after_ns(view) or not has_copy:
+        return
+    lease = POOL_LEASES.get(view, node.id)
+    if wanted_lease(view, node.id) is None:
+        yield causes.MANUAL_FAILOVER.about(node, why="its standby node is no manager")
+    elif lease is not None and lease.error:
+        yield causes.MANUAL_FAILOVER.about(node, why=lease.error)

@@ -1,0 +1,146 @@
+"""The subvolumes of the pool: its entries, their snapshots, and the copies that other nodes have sent."""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import os
+import secrets
+import socket
+import struct
+from collections.abc import Callable, Collection
+from pathlib import Path
+from urllib.parse import quote, unquote
+
+import msgspec
+
+from shoal.engine.pool_places import DATA, LIVE, PoolPlaces
+from shoal.engine.volumes.pool.pool_file import run
+from shoal.engine.volumes.transfer.changes import flush
+from shoal.engine.volumes.transfer.programs import started
+from shoal.engine.volumes.transfer.rsync import Carry, carried_over
+from shoal.errors import Conflict, ShoalError
+from shoal.lib.disk.set_aside import read_records
+from shoal.lib.files import write_atomically
+from shoal.model.volumes.standby import PoolSnapshot
+
+# BTRFS_IOC_GET_SUBVOL_INFO (Linux 4.18), the size of its answer, and where that has the last change's transaction
+_GET_SUBVOLUME_INFO, _INFO_BYTES, _CHANGE_OFFSET = 0x81F8943C, 504, 344
+_STACK_PREFIX = "stack-"
+
+
+def stack_of(entry: str) -> str:
+    return unquote(Path(entry).parent.name.removeprefix(_STACK_PREFIX))
+
+
+class PoolSnapshots:
+    """Methods block unless they are coroutines. They raise ShoalError and OSError, and need a mounted pool."""
+
+    def __init__(self, places: PoolPlaces) -> None:
+        self._mount = places.mount
+        self._records = places.mount / "records"
+
+    def live(self, stack: str) -> Path:
+        return self._mount / LIVE / _directory_name(stack)
+
+    def new_entry(self, stack: str) -> str:
+        """Return the name of an entry that doesn't exist yet, in a subvolume that does."""
+        _ensure_subvolume(self.live(stack))
+        return f"{LIVE}/{_directory_name(stack)}/{secrets.token_hex(16)}"
+
+    def list(self) -> tuple[PoolSnapshot, ...]:
+        """Return the complete snapshots, oldest first."""
+        found = read_records(self._records.glob("*.json"), PoolSnapshot).values()
+        return tuple(sorted(found, key=lambda snapshot: snapshot.at_ns))
+
+    def path_of(self, snapshot: PoolSnapshot) -> Path:
+        origin = quote(snapshot.origin_id, safe="") or "own"
+        return self._mount / "snapshots" / f"{origin}-{_directory_name(snapshot.stack)}" / _checked_id(snapshot)
+
+    def data_of(self, snapshot: PoolSnapshot, source: str) -> Path:
+        """Return the directory of a volume or folder in a snapshot. Another node may have put links into that."""
+        path = self.path_of(snapshot).resolve() / snapshot.sources[source].entry / DATA
+        if path.resolve() != path or ".." in path.parts or not path.is_dir():
+            raise Conflict(f"snapshot {snapshot.id[:8]} has no data of {source}")
+        return path
+
+    def has_changed(self, snapshot: PoolSnapshot) -> bool:
+        """Whether anything was written since one of this node's snapshots."""
+        live = self.live(snapshot.stack)
+        # writes to mapped memory only count once they are on the disk
+        flush(live)
+        return _last_change(live) != _last_change(self.path_of(snapshot))
+
+    def take(self, snapshot: PoolSnapshot, *, is_writable: bool = False) -> Path:
+        """Make the subvolume of a snapshot. It is only listed after `keep`."""
+        path = self.path_of(snapshot)
+        _ensure_subvolume(path.parent)
+        run("btrfs", "subvolume", "snapshot", *["-r"] * (not is_writable), self.live(snapshot.stack), path)
+        return path
+
+    def keep(self, snapshot: PoolSnapshot) -> None:
+        flush(self.path_of(snapshot))
+        write_atomically(self._record_of(snapshot), msgspec.json.encode(snapshot))
+
+    def remove(self, snapshot: PoolSnapshot) -> None:
+        self._record_of(snapshot).unlink(missing_ok=True)
+        if self.path_of(snapshot).exists():
+            run("btrfs", "subvolume", "delete", self.path_of(snapshot))
+
+    def remove_unlisted(self, is_in_use: Callable[[str], bool]) -> None:
+        """Remove what an interrupted copy or backup has left."""
+        for path in sorted(self._mount.glob("snapshots/*/*")):
+            # in this order, since a snapshot is in use until it has its record
+            if not is_in_use(path.name) and not (self._records / f"{path.name}.json").exists():
+                run("btrfs", "subvolume", "delete", path)
+
+    async def send(self, snapshot: PoolSnapshot, base: PoolSnapshot | None, carry: Carry) -> None:
+        parent = ["-p", str(self.path_of(base))] if base is not None else []
+        await self._carried(["send", *parent, str(self.path_of(snapshot))], carry)
+
+    async def receive(self, snapshot: PoolSnapshot, carry: Carry) -> None:
+        directory = self.path_of(snapshot).parent
+        await asyncio.to_thread(_ensure_subvolume, directory)
+        # btrfs trusts its stream, which must not reach the copies of other nodes or stacks
+        await self._carried(["receive", "-e", "--chroot", str(directory)], carry)
+
+    async def _carried(self, words: Collection[str], carry: Carry) -> None:
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            async with started(["btrfs", "-q", *words], self._mount, stdin=theirs, stdout=theirs) as process:
+                theirs.close()
+                ended = await carried_over(ours, process, carry)
+        if ended.code:
+            raise ShoalError(f"btrfs has failed on {socket.gethostname()}: {ended.message}")
+
+    def _record_of(self, snapshot: PoolSnapshot) -> Path:
+        return self._records / f"{_checked_id(snapshot)}.json"
+
+
+def _checked_id(snapshot: PoolSnapshot) -> str:
+    if not (snapshot.id.isascii() and snapshot.id.isalnum()):
+        raise Conflict("the id of a snapshot is invalid")
+    return snapshot.id
+
+
+def _directory_name(stack: str) -> str:
+    return _STACK_PREFIX + quote(stack, safe="")
+
+
+def _ensure_subvolume(path: Path) -> None:
+    try:
+        if not path.exists():
+            run("btrfs", "subvolume", "create", path)
+    except Conflict:
+        # another thread may have been faster
+        if not path.exists():
+            raise
+
+
+def _last_change(subvolume: Path) -> int:
+    descriptor = os.open(subvolume, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        info = fcntl.ioctl(descriptor, _GET_SUBVOLUME_INFO, bytes(_INFO_BYTES))
+    finally:
+        os.close(descriptor)
+    return int(struct.unpack_from("=Q", info, _CHANGE_OFFSET)[0])

@@ -1,0 +1,153 @@
+"""The leader's loop for standby copies. It keeps their records, and has all else done beside it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Hashable, Iterator
+from functools import partial
+
+from shoal.core.standby.copies import (
+    PROMISED_AGE_NS,
+    ROUND_SECONDS,
+    choose_standby,
+    services_of_copy,
+    wanted_standbys,
+)
+from shoal.core.standby.leases import awaits_failover, wanted_lease
+from shoal.core.standby.pooling import is_standby_on
+from shoal.core.tasks.reachability import is_down
+from shoal.core.versions import is_outdated, is_upgraded
+from shoal.errors import NotLeader, ShoalError, Unavailable
+from shoal.manager.background_work import BackgroundWork, Work
+from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
+from shoal.manager.standby.copier import Copier, copy_among
+from shoal.manager.standby.leases import PoolLeases
+from shoal.manager.standby.pools import PoolTender
+from shoal.manager.volumes.nodes import request_of_node
+from shoal.manager.volumes.work import DataWork
+from shoal.model.actions import Action
+from shoal.model.base import replace
+from shoal.model.objects import Node, Revision
+from shoal.model.states import NodeState
+from shoal.model.volumes import calls
+from shoal.model.volumes.standby import NODE_POOLS, POOL_LEASES, STANDBYS, Standby
+from shoal.store.store import Planned
+from shoal.store.view import View
+
+# for a standby node that couldn't get an image
+PREPARATION_RETRY_SECONDS = 60.0
+# An image that is pulled by its tag is looked up again each time, and registries limit that.
+PREPARATION_SECONDS = 24 * 3600.0
+
+
+class Standbys:
+    """A new leader learns the age of each copy from the node that holds it."""
+
+    def __init__(self, work: DataWork) -> None:
+        self._work = work
+        self._store = work.store
+        self._leases = PoolLeases(work)
+        self._restarting = asyncio.Lock()
+        self._sending_all = asyncio.Lock()
+        self._started_at_ns = work.store.clock.now_ns()
+        self.loop = Reconciler(
+            "standby copies",
+            work.store,
+            work.store.clock,
+            ("record", "node", "service", "cluster"),
+            plan=all_at_once(self._plan),
+            background=BackgroundWork(self._wanted_work),
+        )
+
+    def _plan(self, view: View, now_ns: int) -> ReconcileResult:
+        stored = STANDBYS.all(view)
+        wanted = {key: self._with_lag(standby, now_ns) for key, standby in wanted_standbys(view).items()}
+        actions: list[Action] = [
+            STANDBYS.put(view, key, each) for key, each in wanted.items() if each != stored.get(key)
+        ]
+        for key in stored.keys() - wanted.keys():
+            actions.append(STANDBYS.remove(view, key))
+            self._work.standby_times_ns.pop(key, None)
+            self._work.standby_targets.pop(key, None)
+        for kind in (NODE_POOLS, POOL_LEASES):
+            actions += [kind.remove(view, node_id) for node_id in kind.all(view) if view.node(node_id) is None]
+        # the age of a copy changes without any write
+        return ReconcileResult(actions=actions, wake_in_seconds=ROUND_SECONDS / 2 if wanted else None)
+
+    def _with_lag(self, standby: Standby, now_ns: int) -> Standby:
+        if not standby.standby_id:
+            return standby
+        # until its holder answers, a copy that was in time counts as of the latest moment that could mean
+        assumed_ns = standby.behind_since_ns or self._started_at_ns
+        at_ns = self._work.standby_times_ns.get(standby.key, assumed_ns)
+        return replace(standby, behind_since_ns=at_ns if now_ns - at_ns > PROMISED_AGE_NS else 0)
+
+    def _wanted_work(self, view: View) -> dict[Hashable, Work]:
+        now_ns = self._store.clock.now_ns()
+        wanted = dict(self._work_for_copies(view, now_ns))
+        for node in view.nodes():
+            wanted |= self._work_for_node(view, node, now_ns)
+        return wanted
+
+    def _work_for_node(self, view: View, node: Node, now_ns: int) -> Iterator[tuple[Hashable, Work]]:
+        if awaits_failover(view, node, now_ns):
+            yield (node.id, "failover"), partial(self._leases.fail_over, node.id)
+        if is_down(node) or is_outdated(node):
+            return
+        if NODE_POOLS.get(view, node.id) is not None or (is_standby_on(view) and is_upgraded(view)):
+            yield (node.id, "pool", is_standby_on(view)), partial(self._tend, node.id)
+        lease = wanted_lease(view, node.id)
+        if lease is not None or node.id in self._leases.leased_ids or POOL_LEASES.get(view, node.id) is not None:
+            yield (node.id, "lease", lease), partial(self._leases.renew, node.id)
+
+    def _work_for_copies(self, view: View, now_ns: int) -> Iterator[tuple[Hashable, Work]]:
+        for key, standby in STANDBYS.all(view).items():
+            origin, target = view.node(standby.node_id), choose_standby(view, standby, now_ns)
+            if origin is not None and not is_down(origin) and target is not None:
+                self._work.standby_targets[key] = target.id
+                yield (key, "copy", target.id), partial(self._copy, key, target.id)
+            holder = view.node(standby.standby_id)
+            if holder is not None and holder.status.state == NodeState.READY:
+                services = services_of_copy(view, standby)
+                revisions = tuple(filter(None, (view.revision(each.id, each.spec_version) for each in services)))
+                revision_ids = (revision.id for revision in revisions)
+                yield (key, "images", holder.id, *revision_ids), partial(self._prepare, standby, revisions)
+
+    async def _tend(self, node_id: str) -> None:
+        await PoolTender(self._work, node_id, self._note_report, self._restarting).run()
+
+    async def _copy(self, key: str, target_id: str) -> None:
+        await Copier(self._work, key, target_id, self._sending_all).run()
+
+    def _note_report(self, node_id: str, found: calls.PoolFound) -> None:
+        if found.has_lease != (node_id in self._leases.leased_ids):
+            self._leases.leased_ids ^= {node_id}
+            self.loop.wake()
+        times_ns = self._work.standby_times_ns
+        for key, standby in STANDBYS.all(self._store.view).items():
+            if standby.standby_id == node_id and (copy := copy_among(found.snapshots, standby)) is not None:
+                times_ns[key] = max(times_ns.get(key, 0), copy.at_ns)
+
+    async def _prepare(self, standby: Standby, revisions: tuple[Revision, ...]) -> float:
+        """Have the standby node pull the images of a failover, and check that it has what else they mount."""
+        call = calls.CheckTarget(
+            move_id="", volumes=standby.sources, size_bytes=0, revisions=revisions, is_restore=True, is_from_pool=True
+        )
+        obstacle = ""
+        try:
+            await request_of_node(self._work, standby.standby_id, call)
+        except NotLeader:
+            raise
+        except Unavailable:
+            return ROUND_SECONDS
+        except ShoalError as error:
+            obstacle = error.message
+
+        def plan(view: View) -> Planned[None]:
+            stored = STANDBYS.get(view, standby.key)
+            if stored is None or stored.start_obstacle == obstacle:
+                return Planned((), None)
+            return Planned([STANDBYS.put(view, standby.key, replace(stored, start_obstacle=obstacle))], None)
+
+        await self._store.update_with_retries(plan)
+        return PREPARATION_RETRY_SECONDS if obstacle else PREPARATION_SECONDS

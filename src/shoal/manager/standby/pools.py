@@ -1,0 +1,183 @@
+"""Looks after one node's pool: keeps its record up to date, and moves data into it or out of it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Sequence
+
+import structlog
+
+from shoal.core.data.volumes.moves.steps import plan_replacements
+from shoal.core.standby.copies import ROUND_SECONDS
+from shoal.core.standby.pooling import (
+    MoveWithinNode,
+    is_standby_on,
+    moves_within_node,
+    pool_of,
+    reason_to_stay,
+    tasks_with,
+)
+from shoal.errors import Conflict, NotLeader, ShoalError, Unavailable
+from shoal.lib.supervise import cancel_and_wait
+from shoal.manager.volumes.nodes import KeptStreams, stream_to
+from shoal.manager.volumes.work import DataWork
+from shoal.model.actions import Action
+from shoal.model.base import Done, replace
+from shoal.model.states import TaskState
+from shoal.model.volumes import calls
+from shoal.model.volumes.standby import NODE_POOLS, STANDBYS, NodePool, Standby
+from shoal.rpc.relay import expect
+from shoal.store.store import Planned
+from shoal.store.view import View
+
+_log = structlog.get_logger(__name__)
+
+RETRY_SECONDS = 1.0
+# seldom, since an attempt may stop tasks for a moment
+FAILED_MOVE_RETRY_SECONDS = 600.0
+# for one group's tasks to run again, before the next group is stopped
+STARTING_SECONDS = 120.0
+# for an update or a job to end
+MAX_WAIT_SECONDS = 900.0
+
+
+class PoolTender:
+    """`on_report` gets the node's answers. `restarting` is shared by all nodes: one group restarts at a time."""
+
+    def __init__(
+        self, work: DataWork, node_id: str, on_report: Callable[[str, calls.PoolFound], None], restarting: asyncio.Lock
+    ) -> None:
+        self._work = work
+        self._store = work.store
+        self._node_id = node_id
+        self._on_report = on_report
+        self._restarting = restarting
+        self._streams = KeptStreams(work)
+        self._reading = asyncio.Lock()
+        self._move_errors: dict[str, str] = {}
+        self._retry_at_seconds: dict[str, float] = {}
+
+    async def run(self) -> None:
+        """Run until cancelled. Raises NotLeader."""
+        moving = asyncio.create_task(self._keep_moving(), name="moves within a node")
+        try:
+            while not moving.done():
+                try:
+                    await self._tend()
+                except Unavailable:
+                    await asyncio.sleep(RETRY_SECONDS)
+                else:
+                    await asyncio.wait({moving}, timeout=ROUND_SECONDS)
+            moving.result()
+        finally:
+            await cancel_and_wait(moving)
+            await self._streams.close()
+
+    async def _tend(self) -> None:
+        async with self._reading:
+            view = self._store.view
+            keys = [key for key, each in STANDBYS.all(view).items() if self._keeps_snapshots_of(each)]
+            try:
+                found = await self._streams.request(
+                    self._node_id, calls.TendPool(is_wanted=is_standby_on(view), standby_keys=tuple(keys))
+                )
+            except ShoalError as error:
+                await self._streams.close()
+                if isinstance(error, Unavailable):
+                    raise
+                found = calls.PoolFound(pool=NodePool(error=error.message))
+            self._on_report(self._node_id, found)
+            await self._store.update_with_retries(lambda view: Planned(self._plan_record(view, found.pool), None))
+
+    def _keeps_snapshots_of(self, standby: Standby) -> bool:
+        return self._node_id in (standby.node_id, standby.standby_id, self._work.standby_targets.get(standby.key))
+
+    def _plan_record(self, view: View, pool: NodePool | None) -> Sequence[Action]:
+        stored = NODE_POOLS.get(view, self._node_id)
+        if pool is None:
+            return [NODE_POOLS.remove(view, self._node_id)] if stored is not None else []
+        if pool.error and stored is not None:
+            pool = replace(pool, stacks=stored.stacks)
+        pool = replace(pool, move_errors=dict(self._move_errors))
+        return [NODE_POOLS.put(view, self._node_id, pool)] if pool != stored else []
+
+    async def _keep_moving(self) -> None:
+        while True:
+            await asyncio.sleep(RETRY_SECONDS)
+            try:
+                has_moved = await self._move_next()
+            except Unavailable:
+                continue
+            if not has_moved:
+                await asyncio.sleep(ROUND_SECONDS)
+
+    async def _move_next(self) -> bool:
+        """Return False if nothing is due."""
+        if self._next_move() is None:
+            return False
+        async with self._restarting:
+            # data that a new task has just put into the pool must not restart that task
+            await self._tend()
+            is_leaving, move = not is_standby_on(self._store.view), self._next_move()
+            if move is None:
+                return False
+            try:
+                await self._move(move, is_leaving)
+            except (Unavailable, NotLeader):
+                raise
+            except ShoalError as error:
+                _log.warning("data can't enter or leave a pool", sources=tuple(move.stacks), reason=error.message)
+                self._move_errors |= dict.fromkeys(move.stacks, error.message)
+                retry_at_seconds = self._work.clock.monotonic() + FAILED_MOVE_RETRY_SECONDS
+                self._retry_at_seconds |= dict.fromkeys(move.stacks, retry_at_seconds)
+            else:
+                self._move_errors = {name: text for name, text in self._move_errors.items() if name not in move.stacks}
+            await self._tend()
+            await self._until(lambda view: _starting(view, move.services), STARTING_SECONDS)
+        return True
+
+    def _next_move(self) -> MoveWithinNode | None:
+        view, now_seconds = self._store.view, self._work.clock.monotonic()
+        if NODE_POOLS.get(view, self._node_id) is None or pool_of(view, self._node_id).error:
+            return None
+        for move in moves_within_node(view, self._node_id, is_leaving=not is_standby_on(view)):
+            is_due = all(self._retry_at_seconds.get(source, 0.0) <= now_seconds for source in move.stacks)
+            if is_due and not reason_to_stay(view, tuple(move.stacks), self._node_id):
+                return move
+        return None
+
+    async def _move(self, move: MoveWithinNode, is_leaving: bool) -> None:
+        sources = tuple(move.stacks)
+
+        def plan_stop(view: View) -> Planned[None]:
+            if reason := reason_to_stay(view, sources, self._node_id):
+                raise Unavailable(reason)
+            tasks = tasks_with(view, sources, self._node_id)
+            return Planned(plan_replacements(view, tasks, self._work.ids.new, self._store.clock.now_ns()), None)
+
+        async with stream_to(self._work, self._node_id) as end:
+            await end.request(calls.MoveWithinNode(stacks=move.stacks, is_leaving=is_leaving))
+            if reason := await self._until(lambda view: reason_to_stay(view, sources, self._node_id), MAX_WAIT_SECONDS):
+                raise Conflict(f"after {MAX_WAIT_SECONDS:.0f} s, {reason}")
+            await end.send(calls.FinishWithinNode())
+            while isinstance(frame := await end.receive(), calls.StopWanted):
+                await self._store.update_with_retries(plan_stop)
+            expect(frame, Done)
+
+    async def _until(self, reason: Callable[[View], str], timeout_seconds: float) -> str:
+        """Wait until there is no reason to; return the one that is left after the timeout."""
+        follower = self._store.follow("task", "service", "record")
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_seconds):
+                while reason(self._store.view):
+                    await follower.wait()
+        return reason(self._store.view)
+
+
+def _starting(view: View, names: Sequence[str]) -> str:
+    """Name a service whose task doesn't run again yet."""
+    for service in filter(None, map(view.service_named, names)):
+        if any(task.is_wanted and task.status.state < TaskState.RUNNING for task in view.tasks_of_service(service.id)):
+            return service.spec.name
+    return ""

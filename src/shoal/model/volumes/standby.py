@@ -1,0 +1,119 @@
+"""Pools, their snapshots, and the standby copies that are made of those (docs/adr/0029)."""
+
+from __future__ import annotations
+
+from shoal.model.base import Struct
+from shoal.model.records import RecordKind
+
+# In place of a repository's secret: the restore takes its data from a snapshot in a pool. No secret has such a name.
+POOL = "(pool)"
+
+
+class PooledSource(Struct):
+    """A volume or folder in a snapshot. `entry`: the name of its directory there."""
+
+    entry: str
+    labels: dict[str, str] = {}
+
+
+class PoolSnapshot(Struct):
+    """What a stack had on one node at one moment.
+
+    Attributes:
+        at_ns: it has all writes from before this time, by the leader's clock. That moves on while nothing changes.
+        origin_id: the node that has sent it; empty on that node itself.
+        deployment: the number of the deployment before which it was taken; 0 if it is for a standby copy.
+    """
+
+    id: str
+    stack: str
+    at_ns: int
+    sources: dict[str, PooledSource] = {}
+    origin_id: str = ""
+    deployment: int = 0
+
+
+class NodePool(Struct):
+    """What a node has last said about its pool.
+
+    Attributes:
+        stacks: by volume or folder in the pool, the stack with whose data it is copied.
+        error: why the pool can't be used.
+        move_errors: by volume or folder, why it couldn't enter or leave the pool.
+    """
+
+    stacks: dict[str, str] = {}
+    error: str = ""
+    is_short_of_space: bool = False
+    move_errors: dict[str, str] = {}
+
+
+class Standby(Struct):
+    """The standby copy of what a stack has on one node. It outlives that node.
+
+    Attributes:
+        standby_id: the node that has a complete copy, of `sources`; empty until the first has arrived.
+        behind_since_ns: the moment of that copy, if it is older than promised; else 0.
+        error: why the last round has failed.
+        refused_by: the node that last couldn't take the copy.
+        start_obstacle: why the standby node couldn't start the services, as when it can't get an image.
+    """
+
+    node_id: str
+    hostname: str
+    stack: str
+    standby_id: str = ""
+    sources: tuple[str, ...] = ()
+    behind_since_ns: int = 0
+    error: str = ""
+    refused_by: str = ""
+    start_obstacle: str = ""
+
+    @property
+    def key(self) -> str:
+        return standby_key(self.node_id, self.stack)
+
+
+def standby_key(node_id: str, stack: str) -> str:
+    return f"{node_id}/{stack}"
+
+
+class PoolLease(Struct):
+    """A node's writers stop this long after it has last heard from the leader or from one of `promiser_ids`.
+
+    `error`: why the node has no lease after all.
+    """
+
+    duration_ns: int
+    promiser_ids: tuple[str, ...] = ()
+    error: str = ""
+
+
+class LeaseTerms(Struct):
+    """A `PoolLease` as its node needs it. A duration of 0 ends the lease."""
+
+    duration_ns: int = 0
+    promiser_addresses: tuple[str, ...] = ()
+
+
+class FailoverPlan(Struct):
+    """What a failover does with one stack's data. It does nothing if there is an `obstacle`.
+
+    `at_ns`: later writes are lost. `repeated_steps`: the services, such as a migration, that run again.
+    """
+
+    stack: str
+    volumes: tuple[str, ...]
+    target: str = ""
+    at_ns: int = 0
+    is_older_than_release: bool = False
+    repeated_steps: tuple[str, ...] = ()
+    obstacle: str = ""
+    move_id: str = ""
+
+
+# both by the node's id
+NODE_POOLS = RecordKind("pool", NodePool)
+POOL_LEASES = RecordKind("pool-lease", PoolLease)
+# by `standby_key`
+STANDBYS = RecordKind("standby", Standby)
