@@ -125,6 +125,10 @@ class DataStamps:
             await self._look_at(writer.mounts, Occasion.END)
             del self._writers[task_id]
 
+    def unobserved(self, source: str) -> contextlib.AbstractAsyncContextManager[object]:
+        """Neither look at a directory nor mark it during the block, in which an exact copy takes its place."""
+        return self._locks[source]
+
     async def note_arrival(self, sources: Collection[str]) -> None:
         """Note that a move or a restore has replaced these, with all folders inside them."""
         await self._look_at((each for each in self._stamps if is_part_of(each, sources)), Occasion.ARRIVAL)

@@ -51,6 +51,7 @@ from shoal.engine.runtime.host import Host, check_cgroups, read_host
 from shoal.engine.runtime.log_options import keeps_log
 from shoal.engine.runtime.oci import arguments_of, check_config
 from shoal.engine.runtime.preparation import (
+    create_filled_folders,
     fill_mount,
     load_containers,
     prepare_fillings,
@@ -328,6 +329,9 @@ class RuncEngine:
 
     async def prepare_fillings(self, container: str) -> None:
         await in_own_thread(prepare_fillings, self._layout, self.local_images, self.get(container))
+
+    async def create_filled_folders(self, container: str) -> None:
+        await in_own_thread(create_filled_folders, self._layout, self.local_images, self.get(container))
 
     def has_spare_memory(self) -> bool:
         return self.pressure.is_half_empty

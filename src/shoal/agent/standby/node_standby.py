@@ -47,6 +47,7 @@ class NodeStandby:
     def __init__(
         self, engine: RuncEngine, parts: NodeParts, staged: StagedCopies, private: Path, ask: AskForPromise
     ) -> None:
+        self._engine = engine
         self._parts = parts
         self._places = engine.volumes.pool
         self._file = PoolFile(self._places)
@@ -73,6 +74,8 @@ class NodeStandby:
             # once the task writes to one of these, it is data
             anonymous = filter(is_anonymous, container.config.mounts)
             sources += [mount.source for mount in anonymous if not is_replaceable(spec, mount.target)]
+        if container.config.fillings:
+            await self._engine.create_filled_folders(container.id)
         await self._pooling.admit(sources, stack_label(spec))
 
     async def bind_to_lease(self, container: Container, waiting: Callable[[], None]) -> None:

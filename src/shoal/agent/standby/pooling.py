@@ -108,7 +108,7 @@ class Pooling:
             if not isinstance(await receive(), calls.FinishWithinNode):
                 raise InvalidArgument("a move within a node must be finished on its stream")
             try:
-                async with asyncio.timeout(MAX_STILL_SECONDS), self._parts.gates.holding(due):
+                async with asyncio.timeout(MAX_STILL_SECONDS), self._parts.gates.holding(tuple(due)):
                     await self._stop_users(end, due)
                     await self._finish(relocations)
             except TimeoutError:
@@ -232,7 +232,8 @@ class Pooling:
             await relocation.passes.to_directory(relocation.target, is_last=True)
             if self._running_users(relocations) or self._starts_of_users(relocations) - before:
                 raise Conflict("a container has used the data while it had to be still")
-            await uninterrupted(in_own_thread(self._switch_source, source, relocation))
+            async with self._parts.stamps.unobserved(source):
+                await uninterrupted(in_own_thread(self._switch_source, source, relocation))
 
     def _starts_of_users(self, sources: Collection[str]) -> set[int]:
         return {container.state.started_at_ns for container in users(self._engine, sources)} - {0}
@@ -251,6 +252,7 @@ class Pooling:
     def _switch(self, relocation: _Relocation) -> None:
         """Put the copy in the place of the data by one exchange. What was there is then the place's spare."""
         place, spare = relocation.place, place_for_new(relocation.place)
+        # the end of the last task may have changed the stamp's mark after the last pass
         with contextlib.suppress(OSError):
             os.setxattr(relocation.target, ATTRIBUTE, os.getxattr(place, ATTRIBUTE))
         flush(relocation.target)

@@ -19,6 +19,7 @@ from shoal.core.standby.pooling import is_standby_on
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
+from shoal.model.base import replace
 from shoal.model.objects import Node, Service, node_name
 from shoal.model.states import Availability, NodeState
 from shoal.model.volumes.records import CopyState
@@ -30,26 +31,33 @@ PROMISED_AGE_NS = 15 * SECOND_NS
 OVERDUE_AGE_NS = 60 * SECOND_NS
 # how long a standby node may be down before another one gets a whole new copy
 STANDBY_PATIENCE_NS = 60 * SECOND_NS
+# Removing a node gives its data up, but its copy may be all that is left of that.
+ORPHAN_KEPT_NS = 7 * 24 * 3600 * SECOND_NS
 DEPLOYMENTS_KEPT = 3
 DEPLOYMENT_SNAPSHOT_KEPT_NS = 24 * 3600 * SECOND_NS
 
 
 def data_on(catalog: Catalog, sources: Sequence[str], node_id: str) -> tuple[str, ...]:
-    """Return those of these volumes and folders for which a slot still depends on a node, even a removed one."""
+    """Return those of these volumes and folders for which a slot still depends on a node."""
     known = [source for source in catalog.sources() if is_part_of(source, sources)]
     bindings = [binding for source in known for binding in catalog.bindings_in_force(source)]
     needed = [binding.source for binding in bindings if binding.node_id == node_id]
     return tuple(source for source in sources if any(is_part_of(each, (source,)) for each in needed))
 
 
-def wanted_standbys(view: SwarmView) -> dict[str, Standby]:
+def wanted_standbys(view: SwarmView, now_ns: int) -> dict[str, Standby]:
     """Return the records that there should be, by their keys. A copy stays as long as a slot needs what it has."""
     if not is_standby_on(view):
         return {}
     catalog, stored = Catalog(view), STANDBYS.all(view)
     wanted = {key: standby for key, standby in stored.items() if data_on(catalog, standby.sources, standby.node_id)}
+    for key, standby in stored.items():
+        if view.node(standby.node_id) is None:
+            orphan = replace(standby, orphaned_at_ns=standby.orphaned_at_ns or now_ns)
+            wanted.pop(key, None)
+            wanted |= {key: orphan} if now_ns - orphan.orphaned_at_ns < ORPHAN_KEPT_NS else {}
     for node_id, pool in NODE_POOLS.all(view).items():
-        for source in data_on(catalog, tuple(pool.stacks), node_id):
+        for source in data_on(catalog, tuple(pool.stacks), node_id) if view.node(node_id) else ():
             key = standby_key(node_id, pool.stacks[source])
             new = Standby(node_id=node_id, hostname=node_name(view.node(node_id), node_id), stack=pool.stacks[source])
             wanted[key] = stored.get(key, new)

@@ -55,7 +55,7 @@ def failover_obstacle(view: SwarmView, standby: Standby, now_ns: int) -> str:
     for source in needed:
         if not is_part_of(source, copied):
             return f"its services also need {source_text(source)}, of which {node_name(target, target.id)} has no copy"
-    draft = Move(id="", volumes=needed, source_id=_source_id(view, standby), target_id=target.id, started_at_ns=now_ns)
+    draft = Move(id="", volumes=needed, source_id=standby.node_id, target_id=target.id, started_at_ns=now_ns)
     try:
         refuse_other_users(view, draft, needed, target)
     except Conflict as error:
@@ -107,7 +107,7 @@ def _failover(view: SwarmView, standby: Standby, copies: Sequence[PoolSnapshot],
     move = Move(
         id=move_id,
         volumes=volumes,
-        source_id=_source_id(view, standby),
+        source_id=standby.node_id,
         target_id=standby.standby_id,
         started_at_ns=now_ns,
         slots=group.slots,
@@ -137,14 +137,10 @@ def data_without_copy(view: SwarmView, node_id: str) -> list[str]:
     return sorted({item.name for item in items if not is_part_of(item.name, copied)})
 
 
-def _source_id(view: SwarmView, standby: Standby) -> str:
-    return standby.node_id if view.node(standby.node_id) is not None else ""
-
-
 def _group_and_data(view: SwarmView, standby: Standby) -> tuple[Group, tuple[str, ...]]:
     """Return the slots that a failover moves, and the data that they have on the lost node."""
     catalog = Catalog(view)
-    group = group_of(view, data_on(catalog, standby.sources, standby.node_id), _source_id(view, standby))
+    group = group_of(view, data_on(catalog, standby.sources, standby.node_id), standby.node_id)
     return group, data_on(catalog, group.volumes, standby.node_id)
 
 

@@ -127,6 +127,15 @@ def prepare_fillings(layout: rootfs.ContainerLayout, images: LocalImages, contai
         _log.info("cannot prepare the project's files", container_id=container.id, reason=str(error))
 
 
+def create_filled_folders(layout: rootfs.ContainerLayout, images: LocalImages, container: Container) -> None:
+    """Create the missing folders that a container's start would fill. Only their images tell them from files."""
+    for mount, filling, _ in _fillings(container, (0, 0)):
+        origin = _origin(layout, images, filling)
+        is_created = mount.bind_options is not None and mount.bind_options.create_mountpoint
+        if is_created and not mount.read_only and origin is not None and origin.is_dir():
+            Path(mount.source).mkdir(parents=True, exist_ok=True)
+
+
 def _likely_user(layout: rootfs.ContainerLayout, images: LocalImages, container: Container) -> tuple[int, int]:
     """Look the user up in the layers, since some root filesystems can be mounted only once."""
     layers = [layout.layer_root / name for name in layer_directories(images, container.image_id)]

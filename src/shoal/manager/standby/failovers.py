@@ -17,16 +17,13 @@ from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.objects import node_name
 from shoal.model.volumes import calls
-from shoal.model.volumes.standby import STANDBYS, FailoverPlan, PoolSnapshot
+from shoal.model.volumes.standby import FailoverPlan, PoolSnapshot
 from shoal.store.store import Planned
 from shoal.store.view import View
 
 
 def lost_node_id(view: View, reference: str) -> str:
-    """Return the node whose copies a person wants to use. It may have been removed from the swarm already."""
-    for standby in STANDBYS.all(view).values():
-        if reference in (standby.hostname, standby.node_id) and view.node(standby.node_id) is None:
-            return standby.node_id
+    """Return the node whose copies a person wants to use."""
     node = find_node(view, reference)
     name = node_name(node, node.id)
     if not standbys_of(view, node.id):

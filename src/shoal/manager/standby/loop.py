@@ -61,7 +61,7 @@ class Standbys:
 
     def _plan(self, view: View, now_ns: int) -> ReconcileResult:
         stored = STANDBYS.all(view)
-        wanted = {key: self._with_lag(standby, now_ns) for key, standby in wanted_standbys(view).items()}
+        wanted = {key: self._with_lag(standby, now_ns) for key, standby in wanted_standbys(view, now_ns).items()}
         actions: list[Action] = [
             STANDBYS.put(view, key, each) for key, each in wanted.items() if each != stored.get(key)
         ]

@@ -233,6 +233,7 @@ FAILED_TRANSFER = Cause("failed-transfer", kinds.MOVE, "volume {name} was not {w
 # -- standby copies
 FAILING_POOL = Cause("failing-pool", kinds.STANDBY, "node {name} can't use its pool: {why}",
     meaning="A node can't make or mount its pool. Tasks whose data is in it wait.",
+    steps=(RemedyStep("remove the cause; the node keeps trying"),),
     over="the pool of node {name} no longer fails", key="{id}/pool", may_pass=True)
 FULL_POOL = Cause("full-pool", kinds.STANDBY, "the pool of node {name} is nearly full, and has no room to grow",
     meaning="A pool has less than 512 MB left. It neither sends nor takes standby copies.",
@@ -241,14 +242,18 @@ FULL_POOL = Cause("full-pool", kinds.STANDBY, "the pool of node {name} is nearly
     over="the pool of node {name} has space again", key="{id}/space")
 LAGGING_STANDBY = Cause("lagging-standby", kinds.STANDBY, "the standby copy of {what} is of {moment}: {why}",
     meaning="A standby copy is more than a minute old.", explained_by=(DAMAGED_DATA,),
+    steps=(RemedyStep("remove the cause, and see", "shoal node links"),),
     effect="its standby copy stays that of {moment}",
     over="the standby copy of {what} no longer lags", key="{key}/lag", may_pass=True)
 NO_STANDBY = Cause("no-standby", kinds.STANDBY, "{what} has no standby copy: {why}",
-    meaning="Standby copies are on, but some data has none.", severity=RISK, key="{key}/none")
+    meaning="Standby copies are on, but some data has none.",
+    steps=(RemedyStep("if that is meant:", "shoal finding accept standby {name}"),), severity=RISK, key="{key}/none")
 REFUSED_FAILOVER = Cause("refused-failover", kinds.STANDBY, "a failover of {what} would fail: {why}",
-    meaning="The standby node has the data, but couldn't run its services.", severity=RISK, key="{key}/refused")
+    meaning="The standby node has the data, but couldn't run its services.",
+    steps=(RemedyStep("remove the cause"),), severity=RISK, key="{key}/refused")
 MANUAL_FAILOVER = Cause("manual-failover", kinds.STANDBY, "a failover of node {name} would wait for a person: {why}",
-    meaning="A node has no lease in spite of `--standby-failover`.", severity=RISK, key="{id}/lease")
+    meaning="A node has no lease in spite of `--standby-failover`.",
+    steps=(RemedyStep("have three managers that can run its services"),), severity=RISK, key="{id}/lease")
 UNWRITTEN_DATA = Cause("unwritten-data", kinds.STANDBY,
     "a failover of service {name} can lose up to an hour: its Redis only writes to the disk from time to time",
     meaning="A standby copy only has what a program has written to its disk.",
@@ -256,7 +261,9 @@ UNWRITTEN_DATA = Cause("unwritten-data", kinds.STANDBY,
            RemedyStep("if it is a cache:", "shoal finding accept standby {name}")),
     severity=RISK, key="{id}/memory")
 STILL_POOLED = Cause("still-pooled", kinds.STANDBY, "{name} can't leave the pool of node {node}: {why}",
-    meaning="Standby copies are off, but some data couldn't be moved back.", severity=RISK, key="{node_id}/{id}/left")
+    meaning="Standby copies are off, but some data couldn't be moved back.",
+    steps=(RemedyStep("remove the cause; the leader tries again every 10 minutes"),),
+    severity=RISK, key="{node_id}/{id}/left")
 
 # -- backups
 

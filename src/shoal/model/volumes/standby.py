@@ -57,6 +57,7 @@ class Standby(Struct):
         error: why the last round has failed.
         refused_by: the node that last couldn't take the copy.
         start_obstacle: why the standby node couldn't start the services, as when it can't get an image.
+        orphaned_at_ns: when its node was removed from the swarm.
     """
 
     node_id: str
@@ -68,6 +69,7 @@ class Standby(Struct):
     error: str = ""
     refused_by: str = ""
     start_obstacle: str = ""
+    orphaned_at_ns: int = 0
 
     @property
     def key(self) -> str:

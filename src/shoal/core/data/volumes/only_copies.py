@@ -10,6 +10,7 @@ from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.model.objects import Node, node_name
 from shoal.model.volumes.records import Binding, CopyState
+from shoal.model.volumes.standby import STANDBYS
 
 MAX_NAMED_SOURCES = 5
 
@@ -21,9 +22,13 @@ def loss_by_removal(view: SwarmView, node: Node) -> str:
         return ""
     listed = ", ".join(map(source_text, sources[:MAX_NAMED_SOURCES]))
     others = f" and {len(sources) - MAX_NAMED_SOURCES} more" if len(sources) > MAX_NAMED_SOURCES else ""
+    has_standby = any(each.node_id == node.id and each.standby_id for each in STANDBYS.all(view).values())
+    recovery = (
+        f"shoal node failover {node_name(node, node.id)}" if has_standby else "shoal volume restore --node NODE VOLUME"
+    )
     return (
         f"node {node_name(node, node.id)} has the only copy of {listed}{others}: bring the node back and drain it, or "
-        "run `shoal volume restore --node NODE VOLUME` first; to give that data up, add --force"
+        f"run `{recovery}` first; to give that data up, add --force"
     )
 
 

@@ -1,0 +1,167 @@
+"""Which data is copied, where it goes, and what a failover may do."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from shoal.core.data.volumes.moves.requests import plan_new_move
+from shoal.core.standby import space
+from shoal.core.standby.copies import needless_snapshots, sources_to_copy, wanted_standbys
+from shoal.core.standby.leases import awaits_failover, is_failing_over, is_recent
+from shoal.core.standby.pooling import is_pooled, moves_within_node
+from shoal.lib.units import SECOND_NS
+from shoal.model.actions import Remove
+from shoal.model.specs import Placement
+from shoal.model.states import NodeCause, NodeState
+from shoal.model.volumes.standby import POOL_LEASES, PoolLease, PoolSnapshot
+from tests.sim.standby.swarm import StandbySwarm, in_stack
+from tests.unit.volumes.swarm import spec_of
+
+HOUR_NS = 3600 * SECOND_NS
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        spec_of(replicas=None),
+        spec_of(replicas=3, labels={"quorum": "true"}),
+        spec_of(replicas=3, labels={"stateful": "false"}),
+        spec_of(labels={"stateful.failover": "60s"}),
+    ],
+)
+def test_data_with_another_protection_stays_outside_the_pool(spec):
+    assert is_pooled(spec_of())
+    assert not is_pooled(spec)
+
+
+def test_each_group_of_services_restarts_once():
+    specs = (spec_of("db", "data"), spec_of("web", "uploads", "static"), spec_of("worker", "uploads"))
+    swarm = StandbySwarm(*(in_stack("shop", spec) for spec in specs), node_count=1)
+    assert moves_within_node(swarm.view, swarm.home, is_leaving=False) == []
+    leaving = moves_within_node(swarm.view, swarm.home, is_leaving=True)
+    swarm.set_pool(swarm.home, stacks={})
+    assert moves_within_node(swarm.view, swarm.home, is_leaving=False) == leaving
+    assert [(sorted(move.stacks), move.services) for move in leaving] == [
+        (["data"], ("db",)),
+        (["static", "uploads"], ("web", "worker")),
+    ]
+
+
+def test_the_standby_node_can_run_the_services():
+    swarm = StandbySwarm(spec_of(placement=Placement(constraints=("node.hostname!=n2",))))
+    assert {swarm.home, swarm.target()} == {"n1", "n3"}
+
+
+def test_a_standby_node_is_replaced_once_it_stays_down_or_refuses():
+    swarm = StandbySwarm(spec_of())
+    swarm.copy()
+    first = swarm.target()
+    swarm.change_standby(refused_by=first)
+    assert swarm.target() not in (first, swarm.home, "")
+    swarm.change_standby(refused_by="")
+    swarm.set_state(first, NodeState.DOWN)
+    assert swarm.target() == first
+    swarm.now_ns += 120 * SECOND_NS
+    assert swarm.target() not in (first, swarm.home, "")
+
+
+def test_a_removed_volume_stays_required_so_that_its_copy_is_kept():
+    swarm = StandbySwarm(spec_of("db", "data", "logs"))
+    swarm.copy()
+    swarm.list_volumes(swarm.home, remove=("logs",))
+    swarm.set_pool(swarm.home, stacks={"data": ""})
+    assert sources_to_copy(swarm.view, swarm.standby) == ("data", "logs")
+
+
+def test_a_copy_lasts_until_its_failover_is_done():
+    swarm = StandbySwarm(spec_of("db", "data", "logs"))
+    swarm.copy()
+    standby = swarm.standby
+    swarm.set_state(swarm.home, NodeState.DOWN)
+    swarm.settle()
+    assert standby.key in wanted_standbys(swarm.view, swarm.now_ns)
+    ((_, move),) = swarm.failovers()
+    swarm.apply(*plan_new_move(swarm.view, move))
+    assert is_failing_over(swarm.view, swarm.home)
+    assert "being restored" in swarm.failovers()[0].plan.obstacle
+    swarm.carry_out(move)
+    assert swarm.places() == [standby.standby_id]
+    assert standby.key not in wanted_standbys(swarm.view, swarm.now_ns)
+
+
+def test_the_copy_of_a_removed_node_stays_for_a_week():
+    swarm = StandbySwarm(spec_of())
+    swarm.copy()
+    swarm.apply(Remove(kind="node", id=swarm.home))
+    swarm.settle()
+    (orphan,) = wanted_standbys(swarm.view, swarm.now_ns).values()
+    swarm.change_standby(orphaned_at_ns=orphan.orphaned_at_ns)
+    assert wanted_standbys(swarm.view, swarm.now_ns + 167 * HOUR_NS)
+    assert not wanted_standbys(swarm.view, swarm.now_ns + 169 * HOUR_NS)
+
+
+def test_stacks_that_share_a_volume_fail_over_together():
+    swarm = StandbySwarm(in_stack("a", spec_of("db", "data", "shared")), in_stack("b", spec_of("web", "own", "shared")))
+    assert swarm.places("web") == [swarm.home]
+    swarm.copy()
+    swarm.set_state(swarm.home, NodeState.DOWN)
+    ((_, move),) = swarm.failovers()
+    assert move.volumes == ("data", "own", "shared")
+
+
+def test_only_a_lost_node_with_a_lease_is_failed_over_by_itself():
+    swarm = StandbySwarm(spec_of())
+    swarm.set_labels(standby_failover="60s")
+    swarm.copy()
+
+    def is_due() -> bool:
+        return awaits_failover(swarm.view, swarm.node(swarm.home), swarm.now_ns)
+
+    swarm.set_state(swarm.home, NodeState.DOWN)
+    assert not is_due()
+    swarm.apply(POOL_LEASES.put(swarm.view, swarm.home, PoolLease(duration_ns=60 * SECOND_NS)))
+    assert is_due()
+    assert is_recent(swarm.node(swarm.home), swarm.now_ns - 15 * SECOND_NS)
+    assert not is_recent(swarm.node(swarm.home), swarm.now_ns - HOUR_NS)
+    swarm.set_state(swarm.home, NodeState.DOWN, NodeCause.STOPPED)
+    assert not is_due()
+
+
+def test_three_deployments_are_kept_for_a_day():
+    snapshots = [PoolSnapshot(id=str(n), stack="shop", at_ns=n * HOUR_NS, deployment=n) for n in range(1, 6)]
+    copies = [PoolSnapshot(id=origin, stack="shop", at_ns=0, origin_id=origin) for origin in ("kept", "gone")]
+
+    def needless(hours: int) -> list[str]:
+        return [each.id for each in needless_snapshots([*copies, *snapshots], "own", ["kept/shop"], hours * HOUR_NS)]
+
+    assert needless(6) == ["gone", "1", "2"]
+    assert needless(28) == ["gone", "1", "2", "3", "4"]
+
+
+SIZES = st.integers(0, 8 << 30)
+
+
+@given(SIZES, SIZES, SIZES)
+def test_a_pool_gets_its_headroom_but_never_the_reserve(unallocated_bytes, host_free_bytes, coming_bytes):
+    added_bytes = space.growth_bytes(
+        space.PoolSpace(unallocated_bytes, unallocated_bytes, host_free_bytes), coming_bytes
+    )
+    left_bytes = host_free_bytes - added_bytes
+    assert added_bytes == 0 or left_bytes >= space.HOST_RESERVE_BYTES
+    has_headroom = unallocated_bytes + added_bytes - coming_bytes >= space.HEADROOM_BYTES
+    assert has_headroom or left_bytes < space.HOST_RESERVE_BYTES + space.MIN_GROWTH_BYTES
+
+
+def test_a_full_pool_gives_up_its_own_snapshots_and_never_a_copy():
+    snapshots = [
+        PoolSnapshot(id="deployment", stack="", at_ns=0, deployment=1),
+        PoolSnapshot(id="base", stack="", at_ns=0),
+        PoolSnapshot(id="copy", stack="", at_ns=0, origin_id="other"),
+    ]
+
+    def given_up(free_mib: int) -> list[str]:
+        return [each.id for each in space.snapshots_to_give_up(space.PoolSpace(0, free_mib << 20, 0), snapshots)]
+
+    assert (given_up(900), given_up(600), given_up(100)) == ([], ["deployment"], ["deployment", "base"])
