@@ -150,6 +150,7 @@ def test_new_data_begins_in_the_pool_and_stays_there(tmp_path: Path) -> None:
         wait_for(is_quiet, "a round sends nothing", 120)
 
         # a backup reads a snapshot, and stops nothing
+        (tmp_path / "repository").mkdir()
         create_repository(m1, "backups", tmp_path / "repository")
         m1.shoal("swarm", "update", "--backup-repository", "backups")
         m1.shoal("volume", "backup", "shop_data")
