@@ -26,9 +26,8 @@ from tests.system.standby.copies import copy_of, home_of, wait_for_copy, wait_un
 from tests.waiting import wait_for
 
 from shoal.lab.lab import Lab
-from shoal.lab.links import LinkQuality
 from shoal.lab.node import LabNode
-from shoal.lab.plan import EVERYBODY
+from shoal.lab.plan import EVERYBODY, LinkQuality
 from shoal.lib.units import parse_time_ns
 
 SIZES_MEGABYTES = (100, 10_000)
