@@ -22,10 +22,8 @@ from shoal.model.volumes.calls import (
     LookAtData,
     MountsCompared,
     OfferLeases,
-    PoolCall,
-    PromiseAge,
-    ReadPromise,
 )
+from shoal.model.volumes.pool_calls import PoolCall, PromiseAge, ReadPromise
 from shoal.rpc.relay import NodeEnd
 
 if TYPE_CHECKING:

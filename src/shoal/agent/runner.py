@@ -15,6 +15,7 @@ from typing import TypeVar
 import structlog
 
 from shoal.agent.draining import drain
+from shoal.agent.host_ports import choose_host_ports, host_ports_of
 from shoal.agent.listening import PortWatch
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.stamps import Writer
@@ -62,7 +63,6 @@ from shoal.model.objects import ContainerStatus, Revision, Task, TaskStatus
 from shoal.model.routes import HTTP_PORT
 from shoal.model.specs import PortConfig
 from shoal.model.states import Lifetime, TaskCause, TaskState
-from shoal.network.free_ports import find_free_port
 
 _log = structlog.get_logger(__name__)
 T = TypeVar("T")
@@ -249,7 +249,7 @@ class TaskRunner:
             await self._volumes.take_over(is_starting=False)
             fillings = await self._while_wanted(fillings_of(parts, self.task, self.revision))
             await self._acquire_permit()
-            host_ports = self._settle_host_ports()
+            host_ports = self.status.host_ports or choose_host_ports(self.revision.spec)
             wanted = as_host_ports(host_ports, self.revision.spec)
             if wanted and (conflict := port_conflict(wanted, parts.engine.list())):
                 raise Conflict(conflict)
@@ -272,7 +272,7 @@ class TaskRunner:
             container = await parts.engine.create(with_inherited(config, self.task.inherited_volumes))
         else:
             # created before the daemon was killed, possibly before the status was recorded
-            host_ports = self._settled_host_ports(container)
+            host_ports = host_ports_of(container, self.revision.spec)
         if parts.pool is not None:
             await self._while_wanted(parts.pool.admit(self.task, self.revision.spec, container))
         if container.config.fillings:
@@ -532,28 +532,6 @@ class TaskRunner:
                 except NotFound:
                     continue
         return None
-
-    def _settle_host_ports(self) -> tuple[PortConfig, ...]:
-        spec = self.revision.spec.endpoint_spec
-        if self.status.host_ports:
-            return self.status.host_ports
-        settled = []
-        for port in spec.ports if spec else ():
-            if port.publish_mode == "host":
-                protocol = port.protocol or "tcp"
-                number = port.published_port or find_free_port(protocol)
-                settled.append(replace(port, protocol=protocol, published_port=number))
-        return tuple(settled)
-
-    def _settled_host_ports(self, container: Container) -> tuple[PortConfig, ...]:
-        spec = self.revision.spec.endpoint_spec
-        wanted = [port for port in (spec.ports if spec else ()) if port.publish_mode == "host"]
-        # a port with several addresses is there once for each
-        numbers = dict.fromkeys((port.protocol, port.published_port) for port in container.config.host_ports)
-        return tuple(
-            replace(port, protocol=protocol, published_port=number)
-            for port, (protocol, number) in zip(wanted, numbers, strict=False)
-        )
 
     def _sandbox_request(
         self, host_ports: tuple[PortConfig, ...], local_attachments: tuple[AttachResponse, ...]

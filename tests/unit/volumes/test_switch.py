@@ -81,7 +81,7 @@ def break_disk(patch: pytest.MonkeyPatch, steps: range) -> itertools.count:
 
         return call
 
-    for owner, name in ((Path, "rename"), (os, "fsync"), (local_volumes, "_exchange")):
+    for owner, name in ((Path, "rename"), (os, "fsync"), (local_volumes, "exchange")):
         patch.setattr(owner, name, failing(getattr(owner, name)))
     return numbers
 

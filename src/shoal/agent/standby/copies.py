@@ -35,7 +35,7 @@ from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Done, replace
 from shoal.model.containers.volume import Volume
-from shoal.model.volumes import calls
+from shoal.model.volumes import pool_calls
 from shoal.model.volumes.standby import PooledSource, PoolSnapshot, standby_key
 from shoal.rpc.relay import NodeEnd
 
@@ -75,7 +75,7 @@ class StandbyCopies:
             self._remove(snapshot)
         self._snapshots.remove_unlisted(lambda id_: id_ in self._ids_in_use or id_ in self._arrived_ids.values())
 
-    async def send(self, end: NodeEnd, receive: Receive, call: calls.SendSnapshot) -> None:
+    async def send(self, end: NodeEnd, receive: Receive, call: pool_calls.SendSnapshot) -> None:
         async with self._locks[call.stack]:
             sources = await in_own_thread(self._sources_of, call.stack)
             for source in (each for each in call.required if each not in sources):
@@ -83,7 +83,7 @@ class StandbyCopies:
             base = await in_own_thread(self._keep_only_base, call)
             is_alike = base is not None and base.sources == sources
             if base is not None and is_alike and not await in_own_thread(self._snapshots.has_changed, base):
-                await end.send(calls.SnapshotTaken(snapshot=replace(base, at_ns=call.at_ns)))
+                await end.send(pool_calls.SnapshotTaken(snapshot=replace(base, at_ns=call.at_ns)))
                 return
             snapshot = PoolSnapshot(id=_new_id(), stack=call.stack, at_ns=call.at_ns, sources=sources)
             with self._using(snapshot):
@@ -92,11 +92,11 @@ class StandbyCopies:
                 await self._parts.stamps.refuse_damaged(set(call.required).difference(call.unchecked))
                 await in_own_thread(self._snapshots.keep, snapshot)
                 full_size_bytes = (await in_own_thread(usage_of, path)).size_bytes if base is None else 0
-                await end.send(calls.SnapshotTaken(snapshot=snapshot, full_size_bytes=full_size_bytes))
+                await end.send(pool_calls.SnapshotTaken(snapshot=snapshot, full_size_bytes=full_size_bytes))
                 await self._snapshots.send(snapshot, base, partial(carry, end, receive))
         await end.send(Done())
 
-    async def receive(self, end: NodeEnd, receive: Receive, call: calls.ReceiveSnapshot) -> None:
+    async def receive(self, end: NodeEnd, receive: Receive, call: pool_calls.ReceiveSnapshot) -> None:
         key = standby_key(call.snapshot.origin_id, call.snapshot.stack)
         async with self._locks[key]:
             await in_own_thread(self._check_space, call.full_size_bytes)
@@ -115,7 +115,7 @@ class StandbyCopies:
         async with self._locks[standby_key(snapshot.origin_id, snapshot.stack)]:
             await uninterrupted(in_own_thread(self._keep_copy, snapshot))
 
-    async def keep_before_deployment(self, call: calls.KeepSnapshot) -> None:
+    async def keep_before_deployment(self, call: pool_calls.KeepSnapshot) -> None:
         sources = await in_own_thread(self._sources_of, call.stack)
         snapshot = PoolSnapshot(
             id=_new_id(), stack=call.stack, at_ns=call.at_ns, sources=sources, deployment=call.deployment
@@ -125,7 +125,7 @@ class StandbyCopies:
                 await self._take(snapshot)
                 await in_own_thread(self._snapshots.keep, snapshot)
 
-    async def clone(self, call: calls.CloneSnapshot) -> None:
+    async def clone(self, call: pool_calls.CloneSnapshot) -> None:
         snapshots = await in_own_thread(self.list)
         snapshot = next((each for each in snapshots if each.id == call.snapshot_id), None)
         if snapshot is None or call.source not in snapshot.sources:
@@ -189,7 +189,7 @@ class StandbyCopies:
             remove_tree(entry / LEDGERS)
             self._engine.ledgers.pack(folder, entry)
 
-    def _keep_only_base(self, call: calls.SendSnapshot) -> PoolSnapshot | None:
+    def _keep_only_base(self, call: pool_calls.SendSnapshot) -> PoolSnapshot | None:
         """Return the snapshot that the standby node has too, if this one still has it."""
         sent = [each for each in self.list() if (each.stack, each.origin_id, each.deployment) == (call.stack, "", 0)]
         for snapshot in sent:

@@ -34,7 +34,7 @@ from shoal.model.base import Done
 from shoal.model.containers.container import Container
 from shoal.model.objects import Task
 from shoal.model.specs import ServiceSpec
-from shoal.model.volumes import calls
+from shoal.model.volumes import calls, pool_calls
 from shoal.model.volumes.standby import NodePool
 from shoal.rpc.relay import NodeEnd
 
@@ -95,10 +95,10 @@ class NodeStandby:
 
     # -- for the leader
 
-    async def handle(self, end: NodeEnd, receive: Receive, call: calls.PoolCall) -> None:
+    async def handle(self, end: NodeEnd, receive: Receive, call: pool_calls.PoolCall) -> None:
         """Answer a request. Raises ShoalError."""
         try:
-            if isinstance(call, calls.SendSnapshot):
+            if isinstance(call, pool_calls.SendSnapshot):
                 self._require_pool()
                 await self._copies.send(end, receive, call)
             else:
@@ -106,34 +106,34 @@ class NodeStandby:
         except OSError as error:
             raise ShoalError(f"on {socket.gethostname()}: {error}") from None
 
-    async def _answer(self, end: NodeEnd, receive: Receive, call: calls.PoolCall) -> calls.DataResponse | None:
+    async def _answer(self, end: NodeEnd, receive: Receive, call: pool_calls.PoolCall) -> calls.DataResponse | None:
         match call:
-            case calls.CheckPool():
+            case pool_calls.CheckPool():
                 await in_own_thread(self._file.check_can_exist)
-            case calls.ReadPool():
+            case pool_calls.ReadPool():
                 return await in_own_thread(self._report)
-            case calls.TendPool():
+            case pool_calls.TendPool():
                 return await self._tend(call)
-            case calls.OfferPoolLease():
+            case pool_calls.OfferPoolLease():
                 await self._take_lease(end, receive)
             case _:
                 self._require_pool()
                 await self._work_in_pool(end, receive, call)
         return None
 
-    async def _work_in_pool(self, end: NodeEnd, receive: Receive, call: calls.PoolCall) -> None:
+    async def _work_in_pool(self, end: NodeEnd, receive: Receive, call: pool_calls.PoolCall) -> None:
         match call:
-            case calls.MoveWithinNode():
+            case pool_calls.MoveWithinNode():
                 await self._pooling.move(end, receive, call)
-            case calls.StageInPool():
+            case pool_calls.StageInPool():
                 await self._pooling.stage(call)
-            case calls.ReceiveSnapshot():
+            case pool_calls.ReceiveSnapshot():
                 await self._copies.receive(end, receive, call)
-            case calls.KeepStandbyCopy():
+            case pool_calls.KeepStandbyCopy():
                 await self._copies.keep_copy(call.snapshot)
-            case calls.KeepSnapshot():
+            case pool_calls.KeepSnapshot():
                 await self._copies.keep_before_deployment(call)
-            case calls.CloneSnapshot():
+            case pool_calls.CloneSnapshot():
                 await self._copies.clone(call)
             case _:
                 raise InvalidArgument(f"{type(call).__name__} can't begin a request")
@@ -146,11 +146,11 @@ class NodeStandby:
         requested_at_seconds = self._parts.clock.boot_seconds()
         await end.send(Done())
         granted = await receive()
-        if not isinstance(granted, calls.GrantPoolLease):
+        if not isinstance(granted, pool_calls.GrantPoolLease):
             raise InvalidArgument("an offer of a lease must be followed by the lease")
         await uninterrupted(self._lease.grant(granted.terms, requested_at_seconds))
 
-    async def _tend(self, call: calls.TendPool) -> calls.PoolFound:
+    async def _tend(self, call: pool_calls.TendPool) -> pool_calls.PoolFound:
         async with self._tending:
             self._is_wanted = call.is_wanted
             try:
@@ -159,12 +159,14 @@ class NodeStandby:
                 elif not self._places.is_mounted:
                     await uninterrupted(in_own_thread(self._file.open))
             except (ShoalError, OSError) as error:
-                return calls.PoolFound(pool=NodePool(error=str(error)), has_lease=bool(self._lease.terms.duration_ns))
+                return pool_calls.PoolFound(
+                    pool=NodePool(error=str(error)), has_lease=bool(self._lease.terms.duration_ns)
+                )
             if self._places.exists and (self._tidying is None or self._tidying.done()):
                 self._tidying = asyncio.create_task(self._tidy(call), name="tidying the pool")
             return await in_own_thread(self._report)
 
-    async def _tidy(self, call: calls.TendPool) -> None:
+    async def _tidy(self, call: pool_calls.TendPool) -> None:
         try:
             await in_own_thread(self._copies.remove_needless, call.standby_keys)
             await in_own_thread(self._pooling.remove_unfinished)
@@ -188,10 +190,10 @@ class NodeStandby:
             run("sync", "--file-system", kept)
         self._file.remove()
 
-    def _report(self) -> calls.PoolFound:
+    def _report(self) -> pool_calls.PoolFound:
         has_lease = bool(self._lease.terms.duration_ns)
         if not self._places.exists:
-            return calls.PoolFound(has_lease=has_lease)
+            return pool_calls.PoolFound(has_lease=has_lease)
         self._require_pool()
         pool = NodePool(stacks=self._pooling.stacks(), is_short_of_space=self._file.space().is_short)
-        return calls.PoolFound(pool=pool, snapshots=self._copies.list(), has_lease=has_lease)
+        return pool_calls.PoolFound(pool=pool, snapshots=self._copies.list(), has_lease=has_lease)

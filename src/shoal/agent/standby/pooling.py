@@ -33,7 +33,7 @@ from shoal.lib.files import sync_directory
 from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.base import Done
 from shoal.model.containers.container import Container, RunStatus
-from shoal.model.volumes import calls
+from shoal.model.volumes import calls, pool_calls
 from shoal.rpc.relay import NodeEnd
 
 _log = structlog.get_logger(__name__)
@@ -93,7 +93,7 @@ class Pooling:
                     # the leader tries again, and reports it
                     _log.warning("new data stays outside the pool", source=source, reason=str(error))
 
-    async def move(self, end: NodeEnd, receive: Receive, call: calls.MoveWithinNode) -> None:
+    async def move(self, end: NodeEnd, receive: Receive, call: pool_calls.MoveWithinNode) -> None:
         pooled = await in_own_thread(self.entries)
         due = {source: stack for source, stack in call.stacks.items() if (source in pooled) == call.is_leaving}
         refuse_standalone_users(self._running_users(due))
@@ -105,7 +105,7 @@ class Pooling:
                     raise ShoalError(f"rsync failed: {flaws[-1]}")
                 await in_own_thread(flush, relocation.target)
             await end.send(Done())
-            if not isinstance(await receive(), calls.FinishWithinNode):
+            if not isinstance(await receive(), pool_calls.FinishWithinNode):
                 raise InvalidArgument("a move within a node must be finished on its stream")
             try:
                 async with asyncio.timeout(MAX_STILL_SECONDS), self._parts.gates.holding(tuple(due)):
@@ -114,7 +114,7 @@ class Pooling:
             except TimeoutError:
                 raise Conflict(f"its services would have been away for more than {MAX_STILL_SECONDS:g} s") from None
 
-    async def stage(self, call: calls.StageInPool) -> None:
+    async def stage(self, call: pool_calls.StageInPool) -> None:
         for source, stack in call.stacks.items():
             place = self._staged.of_move(call.move_id) / copy_name(source) / DATA
             if not await asyncio.to_thread(place.is_file) and not self._places.entry_at(place):

@@ -17,7 +17,7 @@ from shoal.manager.volumes.nodes import request_of_node
 from shoal.model.objects import node_name
 from shoal.model.states import NodeState
 from shoal.model.tokens import ADMIN
-from shoal.model.volumes.calls import CheckPool
+from shoal.model.volumes.pool_calls import CheckPool
 from shoal.model.volumes.standby import NODE_POOLS, STANDBYS, FailoverPlan
 
 

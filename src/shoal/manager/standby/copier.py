@@ -15,7 +15,7 @@ from shoal.lib.backoff import Backoff
 from shoal.manager.volumes.nodes import KeptStreams, relay_pieces
 from shoal.manager.volumes.work import DataWork
 from shoal.model.base import Done, replace
-from shoal.model.volumes import calls
+from shoal.model.volumes import pool_calls
 from shoal.model.volumes.standby import STANDBYS, PoolSnapshot, Standby
 from shoal.rpc.relay import expect
 from shoal.store.store import Planned
@@ -66,7 +66,7 @@ class Copier:
         self._is_with_target = False
         await self._streams.open_together((standby.node_id, self._target_id))
         if self._base_id is None:
-            found = await self._streams.request(self._target_id, calls.ReadPool())
+            found = await self._streams.request(self._target_id, pool_calls.ReadPool())
             copy = copy_among(found.snapshots, standby)
             self._base_id = copy.id if copy is not None else ""
         async with self._sending_all if not self._base_id else contextlib.nullcontext():
@@ -74,7 +74,7 @@ class Copier:
             snapshot = await self._send(standby, sources, self._base_id)
         # a host that was put back in time may only have been found out meanwhile
         self._checked_sources(standby)
-        await self._streams.request(self._target_id, calls.KeepStandbyCopy(snapshot=snapshot))
+        await self._streams.request(self._target_id, pool_calls.KeepStandbyCopy(snapshot=snapshot))
         self._base_id = snapshot.id
         self._work.standby_times_ns[self._key] = snapshot.at_ns
         await self._change_record(
@@ -93,7 +93,7 @@ class Copier:
         """Return the snapshot that the target has afterwards."""
         origin, target = await self._streams.to(standby.node_id), await self._streams.to(self._target_id)
         taken = await origin.request(
-            calls.SendSnapshot(
+            pool_calls.SendSnapshot(
                 stack=standby.stack,
                 at_ns=self._store.clock.now_ns(),
                 base_id=base_id,
@@ -105,7 +105,7 @@ class Copier:
         snapshot = replace(taken.snapshot, origin_id=standby.node_id, stack=standby.stack, deployment=0)
         if snapshot.id != base_id:
             self._is_with_target = True
-            await target.request(calls.ReceiveSnapshot(snapshot=snapshot, full_size_bytes=taken.full_size_bytes))
+            await target.request(pool_calls.ReceiveSnapshot(snapshot=snapshot, full_size_bytes=taken.full_size_bytes))
             await relay_pieces(origin, target, lambda _size_bytes: None)
             self._is_with_target = False
             expect(await origin.receive(), Done)

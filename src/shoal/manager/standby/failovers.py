@@ -16,7 +16,7 @@ from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.objects import node_name
-from shoal.model.volumes import calls
+from shoal.model.volumes import pool_calls
 from shoal.model.volumes.standby import FailoverPlan, PoolSnapshot
 from shoal.store.store import Planned
 from shoal.store.view import View
@@ -57,7 +57,7 @@ async def _read_copies(work: DataWork, node_id: str) -> dict[str, PoolSnapshot]:
     copies = {}
     for standby in standbys_of(work.store.view, node_id):
         with contextlib.suppress(ShoalError):
-            found = await request_of_node(work, standby.standby_id, calls.ReadPool())
+            found = await request_of_node(work, standby.standby_id, pool_calls.ReadPool())
             if (copy := copy_among(found.snapshots, standby)) is not None:
                 copies[standby.key] = copy
     return copies

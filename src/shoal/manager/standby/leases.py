@@ -19,7 +19,7 @@ from shoal.manager.standby.failovers import begin_failovers
 from shoal.manager.volumes.nodes import request_of_node, stream_to
 from shoal.manager.volumes.work import DataWork
 from shoal.model.base import replace
-from shoal.model.volumes import calls
+from shoal.model.volumes import pool_calls
 from shoal.model.volumes.standby import POOL_LEASES, FailoverPlan, PoolLease
 from shoal.store.store import Planned
 from shoal.store.view import View
@@ -59,7 +59,7 @@ class PoolLeases:
     async def _grant(self, node_id: str, wanted: PoolLease | None) -> None:
         # a lease is too short to wait for a broken path, when the next session may take another
         async with stream_to(self._work, node_id, ends_with_session=True) as end:
-            await end.request(calls.OfferPoolLease())
+            await end.request(pool_calls.OfferPoolLease())
             stored = POOL_LEASES.get(self._store.view, node_id)
             if stored is not None and stored != wanted:
                 # no failover may rely on terms that the node is about to give up
@@ -68,7 +68,7 @@ class PoolLeases:
             if node_id in self._given_up or is_failing_over(self._store.view, node_id):
                 raise Unavailable("the node is being failed over")
             self._granted_at_seconds[node_id] = self._work.clock.boot_seconds()
-            await end.request(calls.GrantPoolLease(terms=terms_of(self._store.view, wanted)))
+            await end.request(pool_calls.GrantPoolLease(terms=terms_of(self._store.view, wanted)))
         await self._store_lease(node_id, wanted)
 
     async def _store_lease(self, node_id: str, lease: PoolLease | None) -> None:
@@ -90,7 +90,7 @@ class PoolLeases:
         self._given_up.add(node_id)
         try:
             for promiser_id in lease.promiser_ids:
-                promise = await request_of_node(self._work, promiser_id, calls.ReadPromise(node_id=node_id))
+                promise = await request_of_node(self._work, promiser_id, pool_calls.ReadPromise(node_id=node_id))
                 if promise.age_ns < certain_end_ns(lease.duration_ns):
                     return (certain_end_ns(lease.duration_ns) - promise.age_ns) / SECOND_NS
             await uninterrupted(

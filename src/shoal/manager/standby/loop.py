@@ -29,7 +29,7 @@ from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.objects import Node, Revision
 from shoal.model.states import NodeState
-from shoal.model.volumes import calls
+from shoal.model.volumes import calls, pool_calls
 from shoal.model.volumes.standby import NODE_POOLS, POOL_LEASES, STANDBYS, Standby
 from shoal.store.store import Planned
 from shoal.store.view import View
@@ -119,7 +119,7 @@ class Standbys:
     async def _copy(self, key: str, target_id: str) -> None:
         await Copier(self._work, key, target_id, self._sending_all).run()
 
-    def _note_report(self, node_id: str, found: calls.PoolFound) -> None:
+    def _note_report(self, node_id: str, found: pool_calls.PoolFound) -> None:
         if found.has_lease != (node_id in self._leases.leased_ids):
             self._leases.leased_ids ^= {node_id}
             self.loop.wake()

@@ -25,7 +25,7 @@ from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
 from shoal.model.base import Done, replace
 from shoal.model.states import TaskState
-from shoal.model.volumes import calls
+from shoal.model.volumes import calls, pool_calls
 from shoal.model.volumes.standby import NODE_POOLS, STANDBYS, NodePool, Standby
 from shoal.rpc.relay import expect
 from shoal.store.store import Planned
@@ -46,7 +46,11 @@ class PoolTender:
     """`on_report` gets the node's answers. `restarting` is shared by all nodes: one group restarts at a time."""
 
     def __init__(
-        self, work: DataWork, node_id: str, on_report: Callable[[str, calls.PoolFound], None], restarting: asyncio.Lock
+        self,
+        work: DataWork,
+        node_id: str,
+        on_report: Callable[[str, pool_calls.PoolFound], None],
+        restarting: asyncio.Lock,
     ) -> None:
         self._work = work
         self._store = work.store
@@ -80,13 +84,13 @@ class PoolTender:
             keys = [key for key, each in STANDBYS.all(view).items() if self._keeps_snapshots_of(each)]
             try:
                 found = await self._streams.request(
-                    self._node_id, calls.TendPool(is_wanted=is_standby_on(view), standby_keys=tuple(keys))
+                    self._node_id, pool_calls.TendPool(is_wanted=is_standby_on(view), standby_keys=tuple(keys))
                 )
             except ShoalError as error:
                 await self._streams.close()
                 if isinstance(error, Unavailable):
                     raise
-                found = calls.PoolFound(pool=NodePool(error=error.message))
+                found = pool_calls.PoolFound(pool=NodePool(error=error.message))
             self._on_report(self._node_id, found)
             await self._store.update_with_retries(lambda view: Planned(self._plan_record(view, found.pool), None))
 
@@ -157,10 +161,10 @@ class PoolTender:
             return Planned(plan_replacements(view, tasks, self._work.ids.new, self._store.clock.now_ns()), None)
 
         async with stream_to(self._work, self._node_id) as end:
-            await end.request(calls.MoveWithinNode(stacks=move.stacks, is_leaving=is_leaving))
+            await end.request(pool_calls.MoveWithinNode(stacks=move.stacks, is_leaving=is_leaving))
             if reason := await self._until(lambda view: reason_to_stay(view, sources, self._node_id), MAX_WAIT_SECONDS):
                 raise Conflict(f"after {MAX_WAIT_SECONDS:.0f} s, {reason}")
-            await end.send(calls.FinishWithinNode())
+            await end.send(pool_calls.FinishWithinNode())
             while isinstance(frame := await end.receive(), calls.StopWanted):
                 await self._store.update_with_retries(plan_stop)
             expect(frame, Done)

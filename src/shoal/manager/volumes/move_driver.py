@@ -38,7 +38,7 @@ from shoal.model.actions import Action
 from shoal.model.backups import Repository
 from shoal.model.base import Call, Done, replace
 from shoal.model.objects import Revision
-from shoal.model.volumes import calls
+from shoal.model.volumes import calls, pool_calls
 from shoal.model.volumes.moves import MOVES, Move, Phase, Progress
 from shoal.rpc.relay import expect
 from shoal.store.view import View
@@ -183,7 +183,7 @@ class MoveDriver:
         for volume, snapshot_id in move.snapshots.items():
             self._report(f"opening snapshot {snapshot_id[:8]}")
             source = move.renamed_sources.get(volume, volume)
-            call = calls.CloneSnapshot(move_id=move.id, volume=volume, source=source, snapshot_id=snapshot_id)
+            call = pool_calls.CloneSnapshot(move_id=move.id, volume=volume, source=source, snapshot_id=snapshot_id)
             await self._streams.request(move.target_id, call)
 
     async def _stage_in_pool(self, move: Move, without: Sequence[str] = ()) -> None:
@@ -192,7 +192,7 @@ class MoveDriver:
         if not stacks:
             return
         try:
-            await request_of_node(self._work, move.target_id, calls.StageInPool(move_id=move.id, stacks=stacks))
+            await request_of_node(self._work, move.target_id, pool_calls.StageInPool(move_id=move.id, stacks=stacks))
         except Unavailable:
             raise
         except ShoalError as error:

@@ -15,7 +15,7 @@ from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import Snapshot
 from shoal.model.objects import node_name
-from shoal.model.volumes import calls
+from shoal.model.volumes import pool_calls
 from shoal.model.volumes.standby import NODE_POOLS, PoolSnapshot
 
 _log = structlog.get_logger(__name__)
@@ -31,7 +31,7 @@ class HeldSnapshot(NamedTuple):
 
 async def snapshot_before_deployment(work: DataWork, stack: str, number: int) -> None:
     view = work.store.view
-    call = calls.KeepSnapshot(stack=stack, at_ns=work.store.clock.now_ns(), deployment=number)
+    call = pool_calls.KeepSnapshot(stack=stack, at_ns=work.store.clock.now_ns(), deployment=number)
 
     async def take(node_id: str) -> None:
         try:
@@ -52,7 +52,7 @@ async def snapshots_in_pools(work: DataWork, volume: str) -> list[HeldSnapshot]:
     async def read(node_id: str) -> list[HeldSnapshot]:
         with contextlib.suppress(ShoalError, TimeoutError):
             async with asyncio.timeout(ANSWER_SECONDS):
-                found = await request_of_node(work, node_id, calls.ReadPool())
+                found = await request_of_node(work, node_id, pool_calls.ReadPool())
             return [HeldSnapshot(node_id, each) for each in found.snapshots if each.deployment or each.origin_id]
         return []
 

@@ -99,15 +99,14 @@ async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeReq
     view, move_id = work.store.view, work.ids.new()
     volume, replaced = saved_and_restored_names(view, volume)
     name = restores.known_spelling(view, request.to) or replaced
-    if request.snapshot and not request.repository:
-        in_pools = [
-            held for held in await snapshots_in_pools(work, volume) if held.snapshot.id.startswith(request.snapshot)
-        ]
-        if in_pools:
-            return await _begin_restore_from_pool(work, in_pools, volume, name, request)
-    holder, target = restores.restore_nodes(view, name, find_node(view, request.node) if request.node else None)
-    secret = request.repository or repository_for(view, volume)
-    snapshots = in_order_of_saving(view, await snapshots_in(work, target.id, secret))
+    wanted_node = find_node(view, request.node) if request.node else None
+    if held := await _find_in_pools(work, volume, request):
+        holder, target = restores.restore_nodes(view, name, find_node(view, held.node_id))
+        secret, snapshots = POOL, as_backups(work, held)
+    else:
+        holder, target = restores.restore_nodes(view, name, wanted_node)
+        secret = request.repository or repository_for(view, volume)
+        snapshots = list(in_order_of_saving(view, await snapshots_in(work, target.id, secret)))
     takes_dump = name != replaced or loader_of(view, name) is not None
     chosen = restores.choose_snapshot(snapshots, volume, request.snapshot, takes_dump, saving_id(view))
     run = (each for each in snapshots if each.run == chosen.run)
@@ -124,6 +123,7 @@ async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeReq
             target_id=node.id,
             started_at_ns=work.store.clock.now_ns(),
             repository=secret,
+            renamed_sources={name: volume} if held and name != volume else {},
         )
         move = restores.new_restore(view, draft, chosen, snapshots, node, found.folders)
         return Planned(requests.plan_new_move(view, move), move)
@@ -134,40 +134,19 @@ async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeReq
     return PreparedRestore(plan, warnings_about, snapshots)
 
 
-async def _begin_restore_from_pool(
-    work: DataWork, found: Sequence[HeldSnapshot], volume: str, name: str, request: RestoreVolumeRequest
-) -> tuple[Move, list[str]]:
-    """Restore the `volume` of a snapshot as `name`, on the node that has that snapshot."""
-    view, held, move_id = work.store.view, found[0], work.ids.new()
+async def _find_in_pools(work: DataWork, volume: str, request: RestoreVolumeRequest) -> HeldSnapshot | None:
+    """Only a restore that names its snapshot takes one from a pool, and only on the node that has it."""
+    if not request.snapshot or request.repository:
+        return None
+    view = work.store.view
+    found = [held for held in await snapshots_in_pools(work, volume) if held.snapshot.id.startswith(request.snapshot)]
     if len(found) > 1:
-        raise InvalidArgument(
-            f"--snapshot: several ids begin with {request.snapshot}: see shoal volume backups {volume}"
-        )
-    if request.node and find_node(view, request.node).id != held.node_id:
-        place = node_name(view.node(held.node_id), held.node_id)
+        listing = f"shoal volume backups {volume}"
+        raise InvalidArgument(f"--snapshot: several ids begin with {request.snapshot}: see {listing}")
+    if found and request.node and find_node(view, request.node).id != found[0].node_id:
+        place = node_name(view.node(found[0].node_id), found[0].node_id)
         raise InvalidArgument(f"--node: only node {place} has that snapshot: restore it there, and then move it")
-    snapshots = as_backups(work, held)
-    chosen = next(each for each in snapshots if each.volume == volume)
-    holder, _ = restores.restore_nodes(view, name, find_node(view, held.node_id))
-    folders = restores.folders_to_survey(view, name, holder.id if holder else "", snapshots)
-    surveyed = await survey_folders(work, held.node_id, folders)
-
-    def plan(view: View) -> Planned[Move]:
-        source, node = restores.restore_nodes(view, name, find_node(view, held.node_id))
-        draft = Move(
-            id=move_id,
-            volumes=(name,),
-            source_id=source.id if source is not None else "",
-            target_id=node.id,
-            started_at_ns=work.store.clock.now_ns(),
-            repository=POOL,
-            renamed_sources={name: volume} if name != volume else {},
-        )
-        move = restores.new_restore(view, draft, chosen, snapshots, node, surveyed.folders)
-        return Planned(requests.plan_new_move(view, move), move)
-
-    move = await work.store.update(plan)
-    return move, restores.partial_restore_warnings(move, chosen, snapshots) if not request.to else []
+    return found[0] if found else None
 
 
 async def accept_copy(

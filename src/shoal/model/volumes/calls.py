@@ -17,7 +17,7 @@ from shoal.model.migrate import EnginesFound, TakeoverCall
 from shoal.model.objects import Config, Revision, Secret, Task
 from shoal.model.volumes.kinds import Sighting
 from shoal.model.volumes.moves import Progress
-from shoal.model.volumes.standby import LeaseTerms, NodePool, PoolSnapshot
+from shoal.model.volumes.pool_calls import PoolCall, PoolResponse
 
 # Unacknowledged pieces of a copy in each direction. With their acknowledgements they fit into a stream's inbox.
 MAX_COPY_FRAMES = 4
@@ -150,25 +150,6 @@ class SnapshotsFound(Struct, tag="snapshots-found"):
 
     snapshots: tuple[Snapshot, ...]
     warning: str = ""
-
-
-class PoolFound(Struct, tag="pool-found"):
-    """`pool` is None if the node has none. `has_lease`: it would stop its writers without renewals."""
-
-    pool: NodePool | None = None
-    snapshots: tuple[PoolSnapshot, ...] = ()
-    has_lease: bool = False
-
-
-class SnapshotTaken(Struct, tag="snapshot-taken"):
-    """`full_size_bytes`: what the receiver needs if it has nothing to build on."""
-
-    snapshot: PoolSnapshot
-    full_size_bytes: int = 0
-
-
-class PromiseAge(Struct, tag="promise-age"):
-    age_ns: int
 
 
 # -- from the leader
@@ -418,100 +399,6 @@ class GrantLeases(Struct, Call[Done], tag="grant-leases"):
     durations_ns: dict[str, int]
 
 
-class CheckPool(Struct, Call[Done], tag="check-pool"):
-    """Checks that the node has a pool, or could make one."""
-
-
-class ReadPool(Struct, Call[PoolFound], tag="read-pool"):
-    """Asks what the node's pool holds."""
-
-
-class TendPool(Struct, Call[PoolFound], tag="tend-pool"):
-    """Has the node make its pool, or remove it once no volume or folder is in it, and drop needless snapshots.
-
-    `standby_keys`: the copies that the node sends or holds.
-    """
-
-    is_wanted: bool
-    standby_keys: tuple[str, ...] = ()
-
-
-class MoveWithinNode(Struct, Call[Done], tag="move-within-node"):
-    """Copies volumes and folders into the pool, or out of it, while they are in use. `stacks` has one for each."""
-
-    stacks: dict[str, str]
-    is_leaving: bool = False
-
-
-class FinishWithinNode(Struct, Call[Done], tag="finish-within-node"):
-    """Follows `MoveWithinNode` on its stream. Answered by `StopWanted` if tasks use the data, and then by `Done`."""
-
-
-class StageInPool(Struct, Call[Done], tag="stage-in-pool"):
-    """Puts the copies of a move into the pool, so that they needn't enter it by another restart."""
-
-    move_id: str
-    stacks: dict[str, str]
-
-
-class SendSnapshot(Struct, Call[SnapshotTaken], tag="send-snapshot"):
-    """Takes a snapshot, and sends in pieces what it adds to `base_id`, until `Done`.
-
-    If nothing has changed, the answer is that base, and nothing follows. The node refuses if it lacks one of
-    `required`, or if one of those is damaged and not `unchecked`.
-    """
-
-    stack: str
-    at_ns: int
-    base_id: str
-    required: tuple[str, ...]
-    unchecked: tuple[str, ...] = ()
-
-
-class ReceiveSnapshot(Struct, Call[Done], tag="receive-snapshot"):
-    """Answered by `Done` when the pieces may flow, and again after them. The copy doesn't count yet."""
-
-    snapshot: PoolSnapshot
-    full_size_bytes: int = 0
-
-
-class KeepStandbyCopy(Struct, Call[Done], tag="keep-standby-copy"):
-    """Lets a snapshot whose sender has finished take the place of the earlier copy, or gives that a later time."""
-
-    snapshot: PoolSnapshot
-
-
-class KeepSnapshot(Struct, Call[Done], tag="keep-snapshot"):
-    """Takes a snapshot before a deployment."""
-
-    stack: str
-    at_ns: int
-    deployment: int
-
-
-class CloneSnapshot(Struct, Call[Done], tag="clone-snapshot"):
-    """Fills the copy of a volume from a snapshot in the node's pool. `source`: the volume's name in that."""
-
-    move_id: str
-    volume: str
-    source: str
-    snapshot_id: str
-
-
-class OfferPoolLease(Struct, Call[Done], tag="offer-pool-lease"):
-    """The lease of the next `GrantPoolLease` on this stream counts from before that answer."""
-
-
-class GrantPoolLease(Struct, Call[Done], tag="grant-pool-lease"):
-    terms: LeaseTerms
-
-
-class ReadPromise(Struct, Call[PromiseAge], tag="read-promise"):
-    """Asks a manager how long ago it has last promised a node to wait with a failover."""
-
-    node_id: str
-
-
 # -- in both directions
 
 
@@ -555,22 +442,6 @@ class ApplyFiles(Struct, Call[Done], tag="apply-files"):
     version: FolderVersion
 
 
-PoolCall = (
-    CheckPool
-    | ReadPool
-    | TendPool
-    | MoveWithinNode
-    | FinishWithinNode
-    | StageInPool
-    | SendSnapshot
-    | ReceiveSnapshot
-    | KeepStandbyCopy
-    | KeepSnapshot
-    | CloneSnapshot
-    | OfferPoolLease
-    | GrantPoolLease
-    | ReadPromise
-)
 DataCall = (
     SurveyVolumes
     | SurveyFolders
@@ -626,7 +497,5 @@ DataResponse = (
     | EnginesFound
     | MountsCompared
     | DataSeen
-    | PoolFound
-    | SnapshotTaken
-    | PromiseAge
+    | PoolResponse
 )
