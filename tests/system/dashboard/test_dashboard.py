@@ -97,6 +97,8 @@ def test_the_page_follows_updates_and_failing_nodes(lab: Lab, page: Page, web: s
     page.find(".quorum", "One more manager may fail.")
     page.wait(lambda: len(page.all(".meter")) == 3 * len(lab.nodes), "all nodes show CPU, memory and disk")
     assert not page.driver.find_element("id", "problem").is_displayed()
+    page.fill("#filter", "leader")
+    page.wait(lambda: len(page.all("a[data-kind=node]")) == 1, "only the leader is listed")
 
 
 def test_the_page_carries_on_when_the_daemons_are_back(lab: Lab, page: Page, web: str) -> None:

@@ -460,6 +460,26 @@ def test_filters_unknown_names_and_narrow_tabs(page: Page, answers: dict[str, An
     assert all(each.size["width"] >= 44 for each in page.all("nav a"))
 
 
+def test_a_restore_shows_its_progress(page: Page, answers: dict[str, Any], tmp_path) -> None:
+    restore = {"ID": "m", "Volumes": ["data"], "Target": "n1", "Snapshots": {"data": "0123"}, "Phase": "copying"}
+    progress = {"Text": "fetching", "Current": 10**7, "Total": 4 * 10**7}
+    answers["/shoal/moves"] = [restore | {"StartedAt": ago(5), "Warnings": [], "Progress": progress}]
+    show(page, "volume/data")
+    assert "Cancel the restore" in page.find("[data-operation=running]", "fetching: 10 MB / 40 MB").text
+    assert not page.all("[data-action=restore], [data-action=back-up]")
+    page.driver.save_screenshot(str(tmp_path / "restore.png"))
+
+
+def test_on_a_phone_a_long_label_stays_beside_its_value(page: Page, answers: dict[str, Any], tmp_path) -> None:
+    label_width = "return parseFloat(getComputedStyle(arguments[0], '::before').width)"
+    answers["/shoal/nodes/links"] = [{"Nodes": ["n1", "n2"], "NodeIDs": [], "State": "good", "Blips": 7}]
+    page.resize(360, 900)
+    show(page, "nodes")
+    cell = page.find("[data-label^=Blips]")
+    assert page.driver.execute_script(label_width, cell) < float(cell.value_of_css_property("padding-left")[:-2])
+    page.driver.save_screenshot(str(tmp_path / "nodes.png"))
+
+
 def test_one_cause_is_one_card(page: Page, answers: dict[str, Any]) -> None:
     summary = {"Visitors": "shop.example is down", "Effects": ["web waits"], "Steps": [{"Text": "", "Command": "mend"}]}
     answers["/shoal/status"]["Alerts"] = [

@@ -59,7 +59,7 @@ class TestTheShop:
         shop.find_home()
         assert shop.home.name == target.name
 
-        assert "Would stop shop_db.1" in page.ask("restore")
+        assert f"Would stop shop_db.1, and go on running on {target.name}" in page.ask("restore")
         page.confirm()
         page.find("[data-entry=restored]")
         assert orders(shop) == [1]

@@ -89,9 +89,9 @@ async function run(action, label, values) {
   outdateAll();
 }
 
-// A field for `actionForm` that chooses a node.
+// A field for `actionForm` that chooses a node. It is made anew when the first, which is the default, becomes another.
 export function nodeChoice(label, names) {
-  return { field: make("select", { name: "node", "aria-label": label }, names.map((name) => make("option", { key: name }, name))) };
+  return { field: make("select", { name: "node", key: names[0], "aria-label": label }, names.map((name) => make("option", { key: name }, name))) };
 }
 
 // A button. `field`: a named input or select in front of it.
