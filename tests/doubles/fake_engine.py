@@ -18,6 +18,7 @@ from shoal.core.containers.volume import ANONYMOUS, KEPT, check_volume, volume_r
 from shoal.core.standalone.restart import will_restart
 from shoal.engine.events import NodeEvents
 from shoal.engine.live import amended_container
+from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.protocol import ContainerStream, ImagesUsage, PullProgress, RegistryCredentials, SwarmRegistry
 from shoal.engine.signals import SIGKILL_EXIT_CODE
 from shoal.engine.volumes.node_volumes import volume_warnings
@@ -235,6 +236,7 @@ class FakeVolumes:
         self._records: dict[str, Volume] = {}
         self.stamps = FakeStampDisk()
         self.copies_root = Path("/nonexistent")
+        self.pool = PoolPlaces(Path("/nonexistent"))
         self.move_files: Callable[[str, str], None] = lambda _former_name, _name: None
 
     async def create(self, request: VolumeRequest) -> Volume:

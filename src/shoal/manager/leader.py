@@ -90,7 +90,8 @@ def _calls_for_standby(value: object) -> bool:
     has_label = isinstance(value, Cluster) and any(
         each.is_set(value.spec.labels) for each in (STANDBY, STANDBY_FAILOVER)
     )
-    return has_label or (isinstance(value, Record) and value.topic == NODE_POOLS.topic)
+    has_pool = isinstance(value, Node) and value.description.has_pool
+    return has_label or has_pool or (isinstance(value, Record) and value.topic == NODE_POOLS.topic)
 
 
 def _calls_for_folders(value: object) -> bool:
@@ -104,7 +105,7 @@ LAZY_LOOPS = {
     "moves": ("shoal.manager.volumes.moves:Moves", (Node, Record), _calls_for_moves),
     "backups": ("shoal.manager.backups.loop:Backups", (Service, Cluster, Record), _calls_for_backups),
     "leases": ("shoal.manager.volumes.leases:Leases", (Revision,), _calls_for_leases),
-    "standby": ("shoal.manager.standby.loop:Standbys", (Cluster, Record), _calls_for_standby),
+    "standby": ("shoal.manager.standby.loop:Standbys", (Cluster, Node, Record), _calls_for_standby),
     "folders": ("shoal.manager.deployments.folders:Folders", (Service,), _calls_for_folders),
 }
 

@@ -89,6 +89,8 @@ class NodeDescription(Struct):
     # whether it could serve routes, and why it doesn't serve all that there are
     has_haproxy: bool = False
     gateway_error: str = ""
+    # also from an earlier swarm, or from before a restored state: only a leader empties it, and ends its lease
+    has_pool: bool = False
 
 
 class NodeStatus(Struct):

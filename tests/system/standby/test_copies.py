@@ -43,6 +43,8 @@ services:
     volumes: ["data:/data"]
 """
 BTRFS = "9123683e"
+# longer than the period of the test writes by which a node watches its disks
+QUIET_NS = 12_000_000_000
 PLACES = ("/data", "/files", "/anonymous")
 
 
@@ -144,10 +146,10 @@ def test_new_data_begins_in_the_pool_and_stays_there(tmp_path: Path) -> None:
 
         def is_quiet() -> bool:
             before = standby_ids()
-            wait_for_copy(m1, home, time.time_ns())
+            wait_for_copy(m1, home, time.time_ns() + QUIET_NS)
             return standby_ids() == before
 
-        wait_for(is_quiet, "a round sends nothing", 120)
+        wait_for(is_quiet, "no round sends anything", 120)
 
         # a backup reads a snapshot, and stops nothing
         (tmp_path / "repository").mkdir()

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sqlite3
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 
 import structlog
@@ -170,11 +170,19 @@ class DiskWatch:
         running = (each.config for each in self._containers() if each.state.status == RunStatus.RUNNING)
         sources = {(mount.type, mount.source) for config in running for mount in data_mounts(config.mounts)}
         mounted = sorted(volumes / source / "_data" if kind == "volume" else Path(source) for kind, source in sources)
-        places = await in_own_thread(_one_per_filesystem, (*own, *mounted))
+        places = await in_own_thread(lambda: _one_per_filesystem((*own, *self._outside_subvolumes(mounted))))
         self._probes = {
             place: self._probes.get(place) or FilesystemProbe(place, is_own=place in own)
             for place in (self._data_root, *places)
         }
+
+    def _outside_subvolumes(self, places: Sequence[Path]) -> list[Path]:
+        """A test write beside pooled data would count as a change of it, and be sent to the standby node."""
+        pool = PoolPlaces(self._data_root)
+        if not pool.exists:
+            return list(places)
+        pooled = pool.mounted()
+        return [pool.mount, *(place for place in places if not any(map(place.resolve().is_relative_to, pooled)))]
 
 
 def _one_per_filesystem(places: Iterable[Path]) -> list[Path]:

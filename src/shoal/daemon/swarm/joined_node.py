@@ -257,6 +257,7 @@ class JoinedNode:
         description = self._runtime.describe(state.credentials.describe())
         images = self._runtime.engine.images
         description = replace(description, data_path_address=address, inner_addresses=inner_addresses(address))
+        description = replace(description, has_pool=self._runtime.engine.volumes.pool.exists)
         return replace(description, images=images.shared(), pulled_images=images.pulled(), ended_tags=images.ended_tags)
 
     @property

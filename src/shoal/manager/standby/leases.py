@@ -61,7 +61,7 @@ class PoolLeases:
         async with stream_to(self._work, node_id, ends_with_session=True) as end:
             await end.request(pool_calls.OfferPoolLease())
             stored = POOL_LEASES.get(self._store.view, node_id)
-            if stored is not None and stored != wanted:
+            if stored is not None and not stored.error and stored != wanted:
                 # no failover may rely on terms that the node is about to give up
                 await self._store_lease(node_id, wanted and replace(wanted, error="its lease is being changed"))
             await self._store.consensus.propose(self._store.encode(()))

@@ -94,7 +94,8 @@ class Standbys:
             yield (node.id, "failover"), partial(self._leases.fail_over, node.id)
         if is_down(node) or is_outdated(node):
             return
-        if NODE_POOLS.get(view, node.id) is not None or (is_standby_on(view) and is_upgraded(view)):
+        has_pool = node.description.has_pool or NODE_POOLS.get(view, node.id) is not None
+        if has_pool or (is_standby_on(view) and is_upgraded(view)):
             yield (node.id, "pool", is_standby_on(view)), partial(self._tend, node.id)
         lease = wanted_lease(view, node.id)
         if lease is not None or node.id in self._leases.leased_ids or POOL_LEASES.get(view, node.id) is not None:
