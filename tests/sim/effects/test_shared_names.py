@@ -79,3 +79,18 @@ def test_a_script_takes_no_name_from_another_stack(swarm, command):
     assert len(swarm.get("/services")) == 2
     assert USED in swarm.shoal(f"{command} --accept-losses {name}")
     assert len(swarm.get("/services")) == 1
+
+
+@pytest.mark.parametrize(
+    ("content", "is_used"),
+    [
+        ("# once for postgres\nlisten 80\n  # server postgres:5432\n", False),
+        ("# a pool\nserver postgres # one\n", True),
+    ],
+)
+def test_a_comment_in_a_config_reaches_nothing(swarm, content, is_used):
+    swarm.deploy("data", data_stack("postgres"))
+    services = {"web": {"image": "busybox", "configs": ["site"], "networks": ["shared"]}}
+    shop = {"services": services, "configs": {"site": {"content": content}}, "networks": {"shared": {"external": True}}}
+    swarm.deploy("shop", json.dumps(shop))
+    assert (USED in swarm.shoal("service rm --accept-losses data_postgres")) == is_used

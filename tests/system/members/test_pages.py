@@ -49,7 +49,8 @@ def test_orders_survive_the_move_and_come_back_from_a_dump(do):
     do("shoal exec shop_db psql -U author 'my blog' -c 'create table posts as select 7'")
     # the image is a stand-in
     do(adding.replace(" --build", ""))
-    do(moving)
+    # a person would be asked, since the first database goes
+    do(moving.replace("--prune", "--prune --accept-losses"))
     do(f"{order}2")
     assert do("list_orders") == "[1, 2]"
     author = "shoal exec shop_postgres env PGPASSWORD=word psql -qAt -h postgres -U author"

@@ -16,6 +16,8 @@ from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.effects import Effect, Evidence, Kind
 
 _PASSWORD_NAME = re.compile("PASS|PWD|SECRET|TOKEN|KEY", re.IGNORECASE)
+# its words are prose, or a setting that is switched off
+_COMMENT_LINE = re.compile(rb"^[ \t]*#[^\r\n]*", re.MULTILINE)
 
 
 class SharedNetwork(NamedTuple):
@@ -82,6 +84,6 @@ def _mentions(members: Release, spec: ServiceSpec, name: str) -> bool:
     for key, value in members.values.items():
         if key.service == spec.name and key.kind in (VARIABLE, SECRET, CONFIG):
             is_plain = key.kind == CONFIG or (key.kind == VARIABLE and not _PASSWORD_NAME.search(key.name))
-            if (as_word if is_plain else as_host).search(value):
+            if (as_word if is_plain else as_host).search(_COMMENT_LINE.sub(b"", value)):
                 return True
     return False
