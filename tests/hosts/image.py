@@ -19,7 +19,7 @@ from pathlib import Path
 PACKAGES = (
     "linux-image-amd64 initramfs-tools zstd kmod systemd systemd-sysv dbus udev openssh-server iproute2 iputils-ping "
     "procps curl ca-certificates python3 runc skopeo nftables tini iptables conntrack apparmor wireguard-tools "
-    "busybox-static ufw firewalld docker.io haproxy"
+    "busybox-static ufw firewalld docker.io haproxy rsync btrfs-progs"
 )
 # a newly rented host, without Python
 BARE_PACKAGES = (
@@ -29,7 +29,7 @@ BARE_PACKAGES = (
 # what apt can install there, although the machine has no way out
 OFFERED_PACKAGES = (
     "runc nftables tini ca-certificates haproxy iptables restic rsync wireguard-tools busybox-static curl uidmap git "
-    "python3 python3-venv"
+    "python3 python3-venv btrfs-progs"
 )
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 BOOT_PACKAGES = ("debootstrap", "mke2fs", "ssh", "ssh-keygen")
