@@ -40,4 +40,4 @@ def test_a_thousand_services_are_a_handful_of_messages():
         vip = f"10.1.{number // 250}.{number % 250}"
         addresses = tuple(f"10.2.{number // 250}.{number % 250}" for _ in range(1))
         many[vip] = VipBackends(virtual_ip=vip, addresses=addresses)
-    assert len(messages(full_table_batch(many))) < 30
+    assert len(messages(full_table_batch(many))) < 45

@@ -11,15 +11,25 @@ import socket
 import struct
 from collections.abc import Sequence
 
-from shoal.network.kernel.netlink import APPEND, CREATE, EXCLUSIVE, Socket, attribute, encode_batch, nest, text
+from shoal.network.kernel.netlink import (
+    APPEND,
+    CREATE,
+    EXCLUSIVE,
+    Socket,
+    attribute,
+    attributes,
+    encode_batch,
+    nest,
+    text,
+)
 
 SUBSYSTEM = 10
 NEW_TABLE, DELETE_TABLE, NEW_CHAIN, DELETE_CHAIN = 0, 2, 3, 5
 NEW_RULE, GET_RULE, DELETE_RULE = 6, 7, 8
-NEW_SET, DELETE_SET, NEW_ELEMENT, DELETE_ELEMENT = 9, 11, 12, 14
+NEW_SET, DELETE_SET, NEW_ELEMENT, GET_ELEMENT, DELETE_ELEMENT = 9, 11, 12, 13, 14
 # families of tables, beside AF_INET and AF_INET6: both versions of IP, and hooks of one device
 FAMILY_INET, FAMILY_NETDEV = 1, 5
-HOOK_OUTPUT, PRIORITY_NAT, POLICY_ACCEPT = 3, -100, 1
+HOOK_INPUT, HOOK_OUTPUT, HOOK_POSTROUTING, PRIORITY_NAT, POLICY_ACCEPT = 1, 3, 4, -100, 1
 
 # attributes of tables, chains, rules, sets and elements
 TABLE_NAME = 1
@@ -29,6 +39,7 @@ RULE_CHAIN, RULE_EXPRESSIONS = 2, 4
 SET_NAME, SET_FLAGS, SET_KEY_TYPE, SET_KEY_BYTES, SET_DATA_TYPE, SET_DATA_BYTES, SET_ID, SET_USER_DATA = (
     2, 3, 4, 5, 6, 7, 10, 13,
 )  # fmt: skip
+SET_DESCRIPTION, DESCRIPTION_SIZE = 9, 1
 ELEMENTS_SET_NAME, ELEMENTS_LIST, ELEMENTS_SET_ID = 2, 3, 4
 LIST_ITEM = 1
 ELEMENT_KEY, ELEMENT_DATA = 1, 2
@@ -37,7 +48,8 @@ VERDICT_CODE, VERDICT_CHAIN = 1, 2
 
 # types of keys and values, as `nft` numbers them; a concatenation shifts the first type by TYPE_BITS
 TYPE_VERDICT, TYPE_INTEGER, TYPE_IPV4, TYPE_IPV6, TYPE_MARK, TYPE_BITS = 0xFFFFFF00, 4, 7, 8, 19, 6
-SET_ANONYMOUS, SET_CONSTANT, SET_MAP = 0x1, 0x2, 0x8
+SET_ANONYMOUS, SET_CONSTANT, SET_MAP, SET_DYNAMIC = 0x1, 0x2, 0x8, 0x20
+ACCEPT = nest(DATA_VERDICT, attribute(VERDICT_CODE, struct.pack(">I", POLICY_ACCEPT)))
 VERDICT_GOTO = -4 & 0xFFFFFFFF
 # the kernel puts a number in the place of %d
 ANONYMOUS_MAP = b"__map%d\0"
@@ -98,9 +110,9 @@ class Batch:
         """Add a chain that others jump to."""
         self._add(NEW_CHAIN, CREATE, attribute(CHAIN_NAME, text(name)))
 
-    def add_output_nat_chain(self, name: str, priority: int = PRIORITY_NAT) -> None:
-        """Add a base chain: `type nat hook output priority PRIORITY; policy accept;`."""
-        hook = attribute(HOOK_NUMBER, big_endian(HOOK_OUTPUT)), attribute(HOOK_PRIORITY, big_endian(priority))
+    def add_nat_chain(self, name: str, priority: int = PRIORITY_NAT, hook_number: int = HOOK_OUTPUT) -> None:
+        """Add a base chain: `type nat hook HOOK priority PRIORITY; policy accept;`."""
+        hook = attribute(HOOK_NUMBER, big_endian(hook_number)), attribute(HOOK_PRIORITY, big_endian(priority))
         policy, kind = attribute(CHAIN_POLICY, big_endian(POLICY_ACCEPT)), attribute(CHAIN_TYPE, text("nat"))
         self._add(NEW_CHAIN, CREATE, attribute(CHAIN_NAME, text(name)), nest(CHAIN_HOOK, *hook), policy, kind)
 
@@ -134,6 +146,11 @@ class Batch:
     def add_set(self, name: str, key: tuple[int, int]) -> None:
         """Add a set. `key`: type and length in bytes."""
         self._add_set(text(name), 0, key)
+
+    def add_dynamic_set(self, name: str, key: tuple[int, int], max_elements: int) -> None:
+        """Add a set that rules fill."""
+        size = nest(SET_DESCRIPTION, attribute(DESCRIPTION_SIZE, big_endian(max_elements)))
+        self._add_set(text(name), SET_DYNAMIC, key, size)
 
     def add_map(self, name: str, key: tuple[int, int], data: tuple[int, int]) -> None:
         """Add a map. `key`, `data`: type and length in bytes of each."""
@@ -179,3 +196,20 @@ def count_rules(channel: Socket, family: int, table: str) -> int:
     """Return how many rules a table has, 0 if there is no such table."""
     body = struct.pack(">BBH", family, 0, 0) + attribute(TABLE_NAME, text(table))
     return sum(1 for _ in channel.dump(SUBSYSTEM << 8 | GET_RULE, body))
+
+
+def has_element(channel: Socket, family: int, table: str, name: str, key: bytes) -> bool:
+    """Whether there is such a set, and it has a key."""
+    body = _set_request(family, table, name) + nest(ELEMENTS_LIST, element(key))
+    return channel.request(SUBSYSTEM << 8 | GET_ELEMENT, body) is not None
+
+
+def is_set_empty(channel: Socket, family: int, table: str, name: str) -> bool:
+    """Raises OSError if there is no such set."""
+    bodies = list(channel.dump(SUBSYSTEM << 8 | GET_ELEMENT, _set_request(family, table, name)))
+    return not any(dict(attributes(body[4:])).get(ELEMENTS_LIST) for body in bodies)
+
+
+def _set_request(family: int, table: str, name: str) -> bytes:
+    names = attribute(TABLE_NAME, text(table)) + attribute(ELEMENTS_SET_NAME, text(name))
+    return struct.pack(">BBH", family, 0, 0) + names

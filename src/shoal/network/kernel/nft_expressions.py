@@ -16,7 +16,7 @@ META_NFPROTO, META_L4PROTO = 15, 16
 NETWORK_HEADER, TRANSPORT_HEADER = 1, 2
 NUMGEN_INCREMENTAL, NUMGEN_RANDOM = 0, 1
 REJECT_TCP_RESET, REJECT_ICMPX, ICMPX_PORT_UNREACHABLE = 1, 2, 1
-_COMPARE_EQUAL, _JENKINS_HASH, _DESTINATION_NAT = 0, 0, 1
+_COMPARE_EQUAL, _JENKINS_HASH, _DESTINATION_NAT, _ADD = 0, 0, 1, 0
 
 
 def _expression(name: str, *parts: bytes) -> bytes:
@@ -64,6 +64,11 @@ def lookup(name: str | bytes, source: int, target: int | None = None, set_id: in
     """
     set_name = attribute(1, text(name) if isinstance(name, str) else name)
     return _expression("lookup", set_name, _numbers(None, source, target, set_id))
+
+
+def add_to_set(name: str, source: int) -> bytes:
+    """Encode `add @NAME { KEY }`, of a key in the register `source`. If the set is full, the rule ends here."""
+    return _expression("dynset", attribute(1, text(name)), _numbers(None, None, _ADD, source))
 
 
 def immediate(data: bytes, register: int) -> bytes:

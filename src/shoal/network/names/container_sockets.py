@@ -147,7 +147,7 @@ def _redirection(udp_port: int, tcp_port: int, replace: bool = False) -> Batch:
     if replace:
         batch.delete_table()
     batch.add_table(must_be_new=not replace)
-    batch.add_output_nat_chain(CHAIN)
+    batch.add_nat_chain(CHAIN)
     address = socket.inet_aton(LISTEN_ADDRESS)
     for protocol, port in ((socket.IPPROTO_UDP, udp_port), (socket.IPPROTO_TCP, tcp_port)):
         batch.add_rule(

@@ -7,6 +7,7 @@ is encoded once for all containers that need the same one. Blocking: runs in the
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import itertools
 from collections.abc import Callable, Collection, Iterable
 from typing import NamedTuple
@@ -15,21 +16,33 @@ import structlog
 
 from shoal.core.paths.backends import ALL_GOOD, NodePaths
 from shoal.model.netstate import OverlayService
-from shoal.network.kernel import conntrack, tcp_reset
+from shoal.network.kernel import conntrack, nfnetlink, tcp_reset
 from shoal.network.kernel.netlink import Socket
-from shoal.network.overlay.vips import BackendSelector, change_batch, full_table_batch, selectors_of
+from shoal.network.overlay.vips import (
+    OVERFLOW,
+    PEERS,
+    TABLE,
+    BackendSelector,
+    change_batch,
+    family_of,
+    full_table_batch,
+    selectors_of,
+)
 from shoal.network.overlay_state import StaleVipFlows, VipBackends, stale_vip_flows, vip_backends, with_least_reordering
 
 _log = structlog.get_logger(__name__)
 
 # per network; by the time that so many more tasks have gone, no client waits for the oldest any more
 MAX_GONE_ADDRESSES = 256
+# asking a container about more addresses than this is no cheaper than listing its flows
+MAX_ADDRESSES_ASKED = 64
 
 
 class VipClient:
     """A container: a netfilter socket in its namespace, its networks, and the selectors that its table has.
 
     `is_loaded`: the table is as it should be. If not, it is loaded whole at the next change.
+    `knows_peers`: no flow is older than the table.
     """
 
     def __init__(self, rules: Socket, network_ids: tuple[str, ...], open_diagnostics: Callable[[], Socket]) -> None:
@@ -37,6 +50,7 @@ class VipClient:
         self.open_diagnostics = open_diagnostics
         self.network_ids = network_ids
         self.is_loaded = False
+        self.knows_peers = False
         self.selectors: frozenset[BackendSelector] = frozenset()
 
 
@@ -141,8 +155,10 @@ class VipClients:
                 batches[new_selectors] = change_batch(before, after, new_selectors, gone, back).finish()
             self._send(client, batches[new_selectors], new_selectors)
         if not stale.is_empty:
+            addresses = stale.gone | {address for _, address in stale.withdrawn | stale.displaced}
             for client in clients:
-                _delete_stale_flows(client, stale)
+                if _may_have_flows(client, addresses):
+                    _delete_stale_flows(client, stale)
 
     def forget_attempts(self, network_id: str, addresses: Collection[str]) -> None:
         """Let unanswered connections to these tasks go to another backend when their clients repeat the SYN."""
@@ -191,7 +207,7 @@ class VipClients:
             _log.error("could not load a container's virtual IPs: trying again at the next change", reason=str(error))
 
     def _load(self, client: VipClient) -> None:
-        client.is_loaded = False
+        client.is_loaded = client.knows_peers = False
         batch = self._full_batches.get(client.network_ids)
         if batch is None:
             backends: dict[str, VipBackends] = {}
@@ -203,6 +219,7 @@ class VipClients:
             self._full_batches[client.network_ids] = batch
         client.rules.send_batch(batch.data, batch.last)
         client.selectors = batch.selectors
+        client.knows_peers = not conntrack.count(client.rules)
         client.is_loaded = True
 
     def close(self) -> None:
@@ -213,6 +230,20 @@ class VipClients:
         self._backends.clear()
         self._gone.clear()
         self._full_batches.clear()
+
+
+def _may_have_flows(client: VipClient, addresses: Collection[str]) -> bool:
+    """False only if it is certain that no flow of a container has one of these addresses at either end."""
+    if not client.knows_peers or len(addresses) > MAX_ADDRESSES_ASKED:
+        return True
+    table = client.rules, nfnetlink.FAMILY_INET, TABLE
+    keys = [(family_of(address).suffix, ipaddress.ip_address(address).packed) for address in addresses]
+    try:
+        if any(nfnetlink.has_element(*table, PEERS + suffix, key) for suffix, key in keys):
+            return True
+        return not all(nfnetlink.is_set_empty(*table, OVERFLOW + suffix) for suffix in dict(keys))
+    except OSError:
+        return True
 
 
 def _delete_stale_flows(client: VipClient, stale: StaleVipFlows) -> None:

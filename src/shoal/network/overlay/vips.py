@@ -19,6 +19,14 @@ Connection tracking handles the rest, and the backend sees the client's real add
         meta nfproto ipv4 ip daddr map @services vmap @ways   # two lookups in one rule
       }
       chain output_again { … }                           # the last rule once more, see `nft.nat_chains`
+
+      set peers { type ipv4_addr; size 1024; flags dynamic; }  # both ends of all flows so far
+      set overflow { type ipv4_addr; size 1; flags dynamic; }  # not empty: `peers` lacks some
+      chain note_sent { type nat hook postrouting priority -199; policy accept;
+        meta nfproto ipv4 add @peers { ip saddr } add @peers { ip daddr } accept
+        meta nfproto ipv4 add @overflow { ip saddr }
+      }
+      chain note_received { … }                          # the same, at the hook input
     }
 
 Why not a chain for each service, which would be simpler? The kernel validates every map element that names a chain at
@@ -29,6 +37,9 @@ The set `gone` refuses new connections to tasks that no longer exist, so that cl
 instead of waiting for a timeout. Established flows never reach these chains; vip_clients.py deletes them from
 connection tracking, which makes their next packet the first of a new flow. A chain that looks at every packet instead
 would add a tenth to the cost of a request.
+
+Listing one container's flows walks the table of the whole host. The set `peers` tells which containers are worth that
+when a task has gone. Its chains translate nothing: they have the type nat so that they see only first packets.
 """
 
 from __future__ import annotations
@@ -43,7 +54,10 @@ from typing import NamedTuple
 from shoal.model.base import Struct
 from shoal.network.kernel import nft_expressions as expr
 from shoal.network.kernel.nfnetlink import (
+    ACCEPT,
     FAMILY_INET,
+    HOOK_INPUT,
+    HOOK_POSTROUTING,
     PRIORITY_NAT,
     TYPE_BITS,
     TYPE_IPV4,
@@ -63,6 +77,10 @@ MARK_BYTES, VERDICT_BYTES = 4, 16
 # fixed: with another seed at every change of a rule, clients would move to other backends
 HASH_SEED = 0x5EED
 MAX_ENCODED = 1 << 14
+PEERS, OVERFLOW = "peers", "overflow"
+MAX_PEERS = 1024
+# the earliest for the type nat: once another chain has translated a flow, later ones don't see it
+PRIORITY_NOTING = -199
 
 
 class Family(Struct):
@@ -94,7 +112,7 @@ IPV6 = Family(
 )
 
 
-def _family_of(address: str) -> Family:
+def family_of(address: str) -> Family:
     return IPV4 if is_ipv4(address) else IPV6
 
 
@@ -160,8 +178,8 @@ class VipBatch(Batch):
         )
         self.add_rule(REFUSE, expr.reject(expr.REJECT_ICMPX, expr.ICMPX_PORT_UNREACHABLE))
         self.add_elements("ways", [NO_BACKEND.element])
-        self.add_output_nat_chain(OUTPUT)
-        self.add_output_nat_chain(OUTPUT_AGAIN, PRIORITY_NAT + 1)
+        self.add_nat_chain(OUTPUT)
+        self.add_nat_chain(OUTPUT_AGAIN, PRIORITY_NAT + 1)
         for family in (IPV4, IPV6):
             destination = (
                 expr.meta_equals(expr.META_NFPROTO, family.number),
@@ -173,6 +191,24 @@ class VipBatch(Batch):
             find_chain = expr.lookup("ways", expr.REGISTER_32_0, expr.REGISTER_VERDICT)
             for chain in (OUTPUT, OUTPUT_AGAIN):
                 self.add_rule(chain, *destination, find_selector, find_chain)
+        self._note_peers()
+
+    def _note_peers(self) -> None:
+        hooks = {"note_sent": HOOK_POSTROUTING, "note_received": HOOK_INPUT}
+        for chain, hook in hooks.items():
+            self.add_nat_chain(chain, PRIORITY_NOTING, hook)
+        for family in (IPV4, IPV6):
+            peers, overflow = PEERS + family.suffix, OVERFLOW + family.suffix
+            self.add_dynamic_set(peers, (family.address_type, family.address_bytes), MAX_PEERS)
+            self.add_dynamic_set(overflow, (family.address_type, family.address_bytes), 1)
+            is_of_family = expr.meta_equals(expr.META_NFPROTO, family.number)
+            source, destination = (
+                _load_address(at, family) for at in (family.source_offset, family.destination_offset)
+            )
+            note, accept = expr.add_to_set(peers, expr.REGISTER_32_0), expr.immediate(ACCEPT, expr.REGISTER_VERDICT)
+            for chain in hooks:
+                self.add_rule(chain, is_of_family, source, note, destination, note, accept)
+                self.add_rule(chain, is_of_family, source, expr.add_to_set(overflow, expr.REGISTER_32_0))
 
     def add_selector(self, selector: BackendSelector) -> None:
         """Add the chain of a selector that the table does not have yet.
@@ -201,8 +237,8 @@ class VipBatch(Batch):
     def change(self, before: Mapping[str, VipBackends], after: Mapping[str, VipBackends]) -> None:
         """Replace the backends of virtual IPs. Those only in `before` are deleted."""
         for family in (IPV4, IPV6):
-            old = {vip: backends for vip, backends in before.items() if _family_of(vip) is family}
-            new = {vip: backends for vip, backends in after.items() if _family_of(vip) is family}
+            old = {vip: backends for vip, backends in before.items() if family_of(vip) is family}
+            new = {vip: backends for vip, backends in after.items() if family_of(vip) is family}
             old_services, old_backends = _elements_only_in(old, new)
             new_services, new_backends = _elements_only_in(new, old)
             self.delete_elements(f"services{family.suffix}", old_services)
@@ -214,7 +250,7 @@ class VipBatch(Batch):
         """Refuse what is sent to these addresses. `remove`: no longer."""
         listed = list(addresses)
         for family in (IPV4, IPV6):
-            keys = [ipaddress.ip_address(address).packed for address in listed if _family_of(address) is family]
+            keys = [ipaddress.ip_address(address).packed for address in listed if family_of(address) is family]
             change = self.delete_elements if remove else self.add_elements
             change(f"gone{family.suffix}", [element(key) for key in keys])
 
