@@ -63,6 +63,7 @@ ACTIONS: dict[str, Action] = {
     "activate": Action(words=("node", "update", "--availability=active", "{node}")),
     "pause": Action(words=("node", "update", "--availability=pause", "{node}")),
     "drain": _started("node", "drain", "{node}"),
+    "failover": _started("node", "failover", "--detach", "{node}", needs_consent=True, is_destructive=True),
     "promote-node": Action(words=("node", "promote", "{node}")),
     "demote-node": Action(words=("node", "demote", "{node}"), asks=True),
     "remove-node": Action(words=("node", "rm", "--force", "{node}"), asks=True, is_destructive=True),

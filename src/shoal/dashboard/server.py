@@ -39,6 +39,7 @@ PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "audit": ("/shoal/audit", ("last",)),
     "routes": ("/shoal/routes", ()),
     "volumes": ("/shoal/volumes", ()),
+    "standby": ("/shoal/standby", ()),
     "moves": ("/shoal/moves", ()),
     "targets": ("/shoal/volumes/{name}/targets", ()),
     "drain": ("/shoal/nodes/{name}/drain", ()),

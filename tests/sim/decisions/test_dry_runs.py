@@ -30,8 +30,8 @@ def test_every_question_of_the_dashboard_has_a_dry_run(swarm):
     (snapshot,) = swarm.get("/shoal/snapshots")
     values = {"service": "db", "stack": "shop", "volume": "data", "source": host.name, "snapshot": snapshot["ID"]}
     values |= {"node": other_worker(swarm, host).name, "replicas": "0", "image": "busybox:2", "revision": "1"}
-    # a stack's rollback needs deployments; see tests/sim/effects
-    for name in sorted({name for name, action in ACTIONS.items() if action.asks} - {"return-to"}):
+    # these need deployments or a lost node; see tests/sim/effects and tests/sim/standby
+    for name in sorted({name for name, action in ACTIONS.items() if action.asks} - {"return-to", "failover"}):
         said = dry_run(swarm, " ".join(fill(ACTIONS[name], values)))
         assert said, name
         assert "hunter2" not in said

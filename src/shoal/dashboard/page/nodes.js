@@ -8,9 +8,10 @@ import { byName, bytes, percent } from "./formats.js";
 import { graph, incidentsAbout, loadUsage, spanChoice } from "./graphs.js";
 import { linksOf } from "./links.js";
 import { load } from "./loading.js";
-import { drainOf } from "./operations.js";
+import { drainOf, operations } from "./operations.js";
 import { facts, heading, link, loaded, mainLink, meter, note, section, table } from "./parts.js";
 import { taskTable } from "./service.js";
+import { standbyCopies, standbySection } from "./standby.js";
 import { nodeBadge, presentTasks, quorumText, roleText } from "./states.js";
 import { hasRole, swarm } from "./swarm.js";
 import { text, word } from "./texts.js";
@@ -70,6 +71,7 @@ function actions(id) {
   const node = swarm.nodes[id];
   const named = { node: node.name };
   return actionBar(
+    node.state === "down" && hasRole("admin") && standbyCopies((copy) => copy.NodeID === id).length > 0 && actionForm("failover", text("failover"), named),
     node.availability !== "active" && actionForm("activate", text("activate"), named),
     node.availability !== "pause" && actionForm("pause", text("pause"), named),
     node.availability !== "drain" && actionForm("drain", text("drain"), named),
@@ -96,7 +98,9 @@ export function nodePage(id) {
   const faults = actionBar(FAULTS.map((fault) => actionForm(`lab-${fault}`, text(`lab-${fault}`), { node: node.name })));
   const isAbout = (entry) => entry.ID === id || [entry.Attributes.node, ...(entry.Type === "volume" ? [entry.Attributes.from, entry.Attributes.to] : [])].includes(node.name);
   return [
-    heading(node.name, nodeBadge(id), note(roleText(node))), actions(id), alertsAbout((alert) => alert.node === id), hasRole("admin") && drainOf(id),
+    heading(node.name, nodeBadge(id), note(roleText(node))), actions(id), alertsAbout((alert) => alert.node === id),
+    hasRole("admin") && [drainOf(id), node.availability !== "drain" && operations((move) => [move.Source, move.Target].includes(node.name)),
+      standbySection((copy) => copy.NodeID === id || copy.Standby === node.name)],
     make("section", { class: "usage", key: "usage", "aria-label": text("usage") }, spanChoice(), usageOf(id)),
     make("div", { class: "columns", key: "columns" },
       make("div", {},

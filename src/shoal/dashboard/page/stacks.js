@@ -10,6 +10,7 @@ import { logAddress, logLines } from "./logs.js";
 import { operations } from "./operations.js";
 import { badge, facts, heading, link, loaded, mainLink, moment, note, section, table } from "./parts.js";
 import { serviceTable, tasksText } from "./services.js";
+import { standbySection } from "./standby.js";
 import { serviceBadge } from "./states.js";
 import { hasRole, idOf, staleness, swarm } from "./swarm.js";
 import { text } from "./texts.js";
@@ -123,7 +124,7 @@ export function stackPage(stack) {
   const serviceRow = (id) => [id, mainLink("service", id, nameOf(id)), serviceBadge(id), tasksText(id)];
   const dataRow = (each) => [each.Name + each.Node, hasRole("admin") ? link("volume", each.Name, each.Name) : each.Name, each.Node, backupAge([each])];
   return [heading(stack, health(stack)), alertsAbout((alert) => concerns(alert, stack)), make("div", { class: "card", key: "summary" }, summary(stack)),
-    hasRole("admin") && operations((move) => data.some((each) => move.Volumes.includes(each.Name))),
+    hasRole("admin") && [operations((move) => data.some((each) => move.Volumes.includes(each.Name))), standbySection((copy) => copy.Stack === stack)],
     make("div", { class: "columns", key: "columns" },
       make("div", {}, section("deployments", text("deployments"), deployments(stack)), hasRole("read") && logs([...servers, ...jobs])),
       make("div", {},

@@ -8,6 +8,7 @@ import { bytes, dateTime } from "./formats.js";
 import { load } from "./loading.js";
 import { isUnderWay, loadMoves, operations } from "./operations.js";
 import { badge, facts, heading, link, loaded, mainLink, moment, note, section, separated, table } from "./parts.js";
+import { standbySection } from "./standby.js";
 import { idOf, loadHistory, swarm } from "./swarm.js";
 import { text, word } from "./texts.js";
 import { timeline } from "./timeline.js";
@@ -73,7 +74,7 @@ function copyTable(copies, columns) {
 export function volumesPage() {
   const list = (all) => copyTable(all.filter((copy) => matches([copy.Name, copy.Node, ...copy.Services])), Object.keys(COLUMNS));
   return [heading(text("volumes"), filterField()), alertsAbout((alert) => OF_DATA.includes(alert.Kind)), operations(() => true),
-    make("section", { class: "card" }, loaded(loadVolumes(), list))];
+    make("section", { class: "card" }, loaded(loadVolumes(), list)), standbySection(() => true)];
 }
 
 export function volumesOnNode(id) {
@@ -128,6 +129,7 @@ function volumeContent(name, copies) {
     alertsAbout((alert) => OF_DATA.includes(alert.Kind) && (alert.volume === name || users.includes(alert.name) || alert.Subject === name)),
     operations((move) => move.Volumes.includes(name)),
     section("copies", text("whereData"), copyTable(copies, ["node", "state", "size", "usedBy", "lastBackup"])),
+    standbySection((copy) => copy.Volumes.includes(name)),
     make("div", { class: "columns", key: "columns" },
       make("div", {}, section("snapshots", text("backups"), [states.map((state) => state.Warning && note(state.Warning)),
         !states.length && users.length > 0 && setUp, loaded(snapshots, (found) => snapshotTable(name, found, restoreNodes))])),
