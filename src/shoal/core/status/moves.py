@@ -12,6 +12,7 @@ from shoal.core.data.volumes.moves.drain import RECORD_KEPT_NS
 from shoal.core.view import SwarmView
 from shoal.model.findings import causes
 from shoal.model.objects import node_name
+from shoal.model.states import NodeState
 from shoal.model.status.finding import Finding
 from shoal.model.status.remedies import RemedyStep
 from shoal.model.volumes.moves import MOVES, Move, Phase
@@ -32,14 +33,18 @@ def move_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
             move.ended_at_ns,
             what=f"restored on {target}" if move.is_restore else f"moved to {target}",
             why=move.error,
-            advice=[RemedyStep("remove the cause, then:", _command(move, target))],
+            advice=[RemedyStep("remove the cause, then:", _command(view, move, target))],
             quoted=shlex.quote(name),
             services=dict.fromkeys(service for service, _ in move.slots),
             occurrence=move.started_at_ns,
         )
 
 
-def _command(move: Move, target: str) -> str:
+def _command(view: SwarmView, move: Move, target: str) -> str:
+    source = view.node(move.source_id)
+    if move.is_from_pool and source is not None and source.status.state == NodeState.DOWN:
+        # only a failover brings all data of the node back from one moment, and repeats the migrations since
+        return shlex.join(["shoal", "node", "failover", node_name(source, source.id)])
     if not move.is_restore:
         return shlex.join(["shoal", "volume", "move", move.volumes[0], target])
     name, snapshot_id = next(iter(move.snapshots.items()))
