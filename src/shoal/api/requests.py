@@ -40,6 +40,7 @@ ELECTION_TIMEOUT_SECONDS = 2.0
 SAFE = frozenset({"GET", "HEAD"})
 STALE = web.RequestKey("stale", bool)
 STALE_HEADER = "X-Shoal-Stale"
+WARNING_HEADER = "X-Shoal-Warning"
 # networks are missing, since Docker lists them without a leader too
 _SWARM_OBJECTS = re.compile(r"(/v[\d.]+)?/(services|tasks|nodes|secrets|configs|swarm)(/|$)")
 # What `tokens/guard.py` adds to a request: the caller, the view that it has waited for, its scope, and some functions.

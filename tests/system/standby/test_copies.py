@@ -155,6 +155,9 @@ def test_new_data_begins_in_the_pool_and_stays_there(tmp_path: Path) -> None:
         (tmp_path / "repository").mkdir()
         create_repository(m1, "backups", tmp_path / "repository")
         m1.shoal("swarm", "update", "--backup-repository", "backups")
+        before_first_backup = m1.shoal("volume", "backups", "shop_data")
+        assert "standby copy" in before_first_backup.stdout
+        assert "there is no repository" in before_first_backup.stderr
         m1.shoal("volume", "backup", "shop_data")
         assert task_id(m1) == first
 
@@ -162,6 +165,8 @@ def test_new_data_begins_in_the_pool_and_stays_there(tmp_path: Path) -> None:
         write(m1, "b")
         deploy(m1, project, "bad")
         (before,) = (each for each in get(m1, "/shoal/snapshots?volume=shop_data") if "deployment 2" in each["Pool"])
+        one_file = ("volume", "restore", "--snapshot", before["ID"][:8], "--path", "rows", "shop_data")
+        assert "--to NAME" in m1.shoal(*one_file, check=False).stderr
         m1.shoal("volume", "restore", "--snapshot", before["ID"][:8], "shop_data")
         assert inside(m1, "cat /data/schema /data/rows").split() == ["first", "a", "b"]
         m1.shoal("volume", "restore", "shop_data")
@@ -205,6 +210,8 @@ def test_a_move_arrives_in_the_pool_and_an_emptied_volume_never_replaces_its_cop
 
         inside(m1, "rm /data/rows")
         wait_for(lambda: "empt" in copy_of(m1, home)["Error"], "the copy is kept", 60)
+        assert "has a standby copy" in m1.shoal("volume", "restore", "data", check=False).stderr
+        assert "all that is left" in m1.shoal("swarm", "update", "--standby=false", check=False).stderr
         home.kill()
         wait_until_down(m1, home)
         assert "shoal node failover" in m1.shoal("node", "rm", home.name, check=False).stderr

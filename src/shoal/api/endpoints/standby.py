@@ -8,6 +8,7 @@ from shoal.api.requests import actor_of, flag, read_view, require_manager
 from shoal.api.responses import json_response
 from shoal.api.routing import Route, Scope
 from shoal.core.standby.failover import data_without_copy, failover_obstacle, loss_of
+from shoal.core.standby.last_copies import check_turning_off
 from shoal.core.standby.pooling import is_standby_on, moves_within_node
 from shoal.core.versions import check_upgraded
 from shoal.lib.json_types import Json
@@ -55,7 +56,9 @@ async def plan_switch(request: web.Request) -> web.Response:
     """Return the groups of services that restart if standby copies are turned on, or `off`. Refuse if a node can't."""
     view, work = await read_view(request), require_manager(request).leader.data_work
     is_leaving = flag(request, "off")
-    if not is_leaving:
+    if is_leaving:
+        check_turning_off(view)
+    else:
         check_upgraded(view)
         ready = (node for node in view.nodes() if node.status.state == NodeState.READY)
         await gather(*(request_of_node(work, node.id, CheckPool()) for node in ready))

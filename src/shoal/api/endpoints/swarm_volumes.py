@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 from aiohttp import web
 
-from shoal.api.requests import actor_of, flag, read_body, read_view, require_manager
+from shoal.api.requests import WARNING_HEADER, actor_of, flag, read_body, read_view, require_manager
 from shoal.api.responses import empty_response, encode, json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.streams import MULTIPLEXED, frame, run_until_gone
@@ -253,9 +253,11 @@ async def list_snapshots(request: web.Request) -> web.Response:
     chosen = (request.query.get(name, "") for name in ("volume", "repository", "node"))
     work = await data_work(request)
     swarm_id = saving_id(work.store.view)
-    return json_response(
-        [listed_snapshot_view(each, swarm_id) for each in await requests.list_snapshots(work, *chosen)]
-    )
+    listing = await requests.list_snapshots(work, *chosen)
+    response = json_response([listed_snapshot_view(each, swarm_id) for each in listing.snapshots])
+    if listing.warning:
+        response.headers[WARNING_HEADER] = " ".join(listing.warning.split())
+    return response
 
 
 async def drain(request: web.Request) -> web.Response:

@@ -9,7 +9,7 @@ from shoal.core.data.backups.subjects import find_repository, repository_for
 from shoal.errors import InvalidArgument
 from shoal.manager.lookup import find_node
 from shoal.manager.volumes.nodes import request_of_node
-from shoal.manager.volumes.requests import snapshots_in
+from shoal.manager.volumes.requests import find_in_pools, snapshots_in
 from shoal.manager.volumes.work import DataWork
 from shoal.manager.volumes.worker_access import repository_on
 from shoal.model.backups import DUMP
@@ -22,6 +22,11 @@ async def restore_path(work: DataWork, volume: str, request: RestorePathRequest)
     """Raises ShoalError."""
     view = work.store.view
     path = path_in_volume(view, volume, request.path)
+    if held := await find_in_pools(work, volume, request):
+        raise InvalidArgument(
+            f"--path only reads backups, and snapshot {held.snapshot.id[:8]} is in a pool: restore it with --to NAME "
+            "instead, and copy the file from that volume"
+        )
     node = node_for_path(view, volume, find_node(view, request.node) if request.node else None)
     secret = request.repository or repository_for(view, volume)
     snapshots = in_order_of_saving(view, await snapshots_in(work, node.id, secret))

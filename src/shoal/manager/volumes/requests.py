@@ -18,6 +18,7 @@ from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.drain import failed_drains
 from shoal.core.data.volumes.moves.groups import holders
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle
+from shoal.core.standby.last_copies import check_restore_of_newest_backup
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.lookup import find_node
@@ -32,7 +33,7 @@ from shoal.model.objects import node_name
 from shoal.model.states import Availability
 from shoal.model.volumes import calls
 from shoal.model.volumes.moves import MOVES, Move
-from shoal.model.volumes.requests import MoveRequest, RestoreVolumeRequest
+from shoal.model.volumes.requests import MoveRequest, RestorePathRequest, RestoreVolumeRequest
 from shoal.model.volumes.standby import POOL
 from shoal.store.store import Planned
 from shoal.store.view import View
@@ -100,11 +101,13 @@ async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeReq
     volume, replaced = saved_and_restored_names(view, volume)
     name = restores.known_spelling(view, request.to) or replaced
     wanted_node = find_node(view, request.node) if request.node else None
-    if held := await _find_in_pools(work, volume, request):
+    if held := await find_in_pools(work, volume, request):
         holder, target = restores.restore_nodes(view, name, find_node(view, held.node_id))
         secret, snapshots = POOL, as_backups(work, held)
     else:
         holder, target = restores.restore_nodes(view, name, wanted_node)
+        if not request.snapshot and name == replaced:
+            check_restore_of_newest_backup(view, name, holder)
         secret = request.repository or repository_for(view, volume)
         snapshots = list(in_order_of_saving(view, await snapshots_in(work, target.id, secret)))
     takes_dump = name != replaced or loader_of(view, name) is not None
@@ -134,7 +137,9 @@ async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeReq
     return PreparedRestore(plan, warnings_about, snapshots)
 
 
-async def _find_in_pools(work: DataWork, volume: str, request: RestoreVolumeRequest) -> HeldSnapshot | None:
+async def find_in_pools(
+    work: DataWork, volume: str, request: RestoreVolumeRequest | RestorePathRequest
+) -> HeldSnapshot | None:
     """Only a restore that names its snapshot takes one from a pool, and only on the node that has it."""
     if not request.snapshot or request.repository:
         return None
@@ -198,16 +203,29 @@ async def drain(work: DataWork, reference: str, actor: str) -> None:
     await work.store.update(plan, actor)
 
 
-async def list_snapshots(work: DataWork, volume: str, secret: str, node_reference: str) -> tuple[Snapshot, ...]:
+class Listing(NamedTuple):
+    """`warning`: why the repository's snapshots are missing."""
+
+    snapshots: Sequence[Snapshot]
+    warning: str = ""
+
+
+async def list_snapshots(work: DataWork, volume: str, secret: str, node_reference: str) -> Listing:
     """Return the snapshots of a volume, or without one all. Those in pools come too, unless a repository is named."""
     view = work.store.view
     volume, _ = saved_and_restored_names(view, restores.known_spelling(view, volume))
     held = await snapshots_in_pools(work, volume) if not secret else []
     in_pools = [each for one in held for each in as_backups(work, one) if volume in ("", each.volume)]
-    if in_pools and not _has_repository(view, volume):
-        return tuple(sorted(in_pools, key=lambda each: each.at_ns))
-    saved = await _list_repository(work, volume, secret, node_reference)
-    return tuple(sorted((*saved, *in_pools), key=lambda each: each.at_ns)) if in_pools else saved
+    if not in_pools:
+        return Listing(await _list_repository(work, volume, secret, node_reference))
+    saved: Sequence[Snapshot] = ()
+    warning = ""
+    if _has_repository(view, volume):
+        try:
+            saved = await _list_repository(work, volume, secret, node_reference)
+        except ShoalError as error:
+            warning = f"only the snapshots in pools are listed: {error.message}"
+    return Listing(sorted((*saved, *in_pools), key=lambda each: each.at_ns), warning)
 
 
 def _has_repository(view: View, volume: str) -> bool:

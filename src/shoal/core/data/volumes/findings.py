@@ -165,9 +165,9 @@ def _waiting(view: SwarmView, service: Service, slot: int, tasks: list[Task], wa
         wait, home_id = wait_of(task), task.awaited_node_id
         if wait is not None and home_id and needs_person(wait):
             snapshot = last_snapshot(view, service, slot)
-            steps = [RemedyStep("make that node usable again"), *wait_steps(wait)]
-            steps += _failover_steps(view, service, slot, home_id)
-            if snapshot is not None:
+            failover = _failover_steps(view, service, slot, home_id)
+            steps = [RemedyStep("make that node usable again"), *failover, *wait_steps(wait)]
+            if snapshot is not None and not failover:
                 steps += restore_elsewhere(view, service, slot, snapshot, home_id)
             advice = with_backup(steps, snapshot, wall_ns)
             yield causes.AWAITED_DATA.about(
