@@ -7,7 +7,7 @@ from aiohttp import web
 from shoal.api.requests import actor_of, flag, read_view, require_manager
 from shoal.api.responses import json_response
 from shoal.api.routing import Route, Scope
-from shoal.core.standby.failover import data_without_copy, failover_obstacle, loss_of
+from shoal.core.standby.failover import data_without_copy, loss_of, parts_of
 from shoal.core.standby.last_copies import check_turning_off
 from shoal.core.standby.pooling import is_standby_on, moves_within_node
 from shoal.core.versions import check_upgraded
@@ -39,7 +39,7 @@ async def list_copies(request: web.Request) -> web.Response:
                 "Time": format_time(at_ns) if at_ns else None,
                 "AgeSeconds": round((now_ns - at_ns) / 1e9, 1) if at_ns else None,
                 "Error": standby.error,
-                "Obstacle": failover_obstacle(view, standby, now_ns) or standby.start_obstacle,
+                "Obstacle": "; ".join(filter(None, (part.hindrance for part in parts_of(view, standby, now_ns)))),
             }
         )
     ready = (node for node in view.nodes() if node.status.state == NodeState.READY)

@@ -64,7 +64,7 @@ def _print_plan(plan: Json) -> None:
 def _left_behind(answer: Json) -> list[str]:
     refused = [each for each in answer["Failovers"] if each["Obstacle"]]
     errors = [
-        f"{each['Stack'] or ', '.join(each['Volumes'])} can't be failed over: {each['Obstacle']}" for each in refused
+        f"{', '.join(each['Volumes']) or each['Stack']} can't be failed over: {each['Obstacle']}" for each in refused
     ]
     return errors + [f"{name} has no standby copy: see shoal volume backups {name}" for name in answer["WithoutCopy"]]
 

@@ -89,6 +89,8 @@ VOLUME_KIND = Setting(SERVICE, "shoal.volume-kind", values.volume_kinds, "none",
     "What its mounts hold: files, database or other, for all or for each (uploads=files,/data=other)", unset=())
 HOME = Setting(SERVICE, "shoal.home", str, "none", "--home string",
     "Id or host name of the node that has the service's data", unset="")
+OWN_FOLDERS = Setting(SERVICE, "shoal.own-folders", values.mounts, "none", "",
+    "Folders that no program of the host uses, so that Shoal may copy and move them (all, or /uploads)", unset=())
 
 # members
 QUORUM = Setting(SERVICE, "shoal.quorum", switch, "false", "--quorum",

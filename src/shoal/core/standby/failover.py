@@ -35,6 +35,22 @@ class Failover(NamedTuple):
     move: Move | None = None
 
 
+class Part(NamedTuple):
+    """Data of a copy that fails over together, or not at all.
+
+    `obstacle`: why a failover would be refused. `doubt`: why it would have failed when the standby node last looked.
+    """
+
+    sources: tuple[str, ...]
+    services: tuple[str, ...] = ()
+    obstacle: str = ""
+    doubt: str = ""
+
+    @property
+    def hindrance(self) -> str:
+        return self.obstacle or self.doubt
+
+
 def standbys_of(view: SwarmView, node_id: str) -> list[Standby]:
     """Return the copies of a node that have data which a slot still needs."""
     catalog = Catalog(view)
@@ -42,14 +58,58 @@ def standbys_of(view: SwarmView, node_id: str) -> list[Standby]:
     return [standby for standby in of_node if not standby.standby_id or data_on(catalog, standby.sources, node_id)]
 
 
-def failover_obstacle(view: SwarmView, standby: Standby, now_ns: int) -> str:
-    """Return why a failover of this copy would be refused."""
+def parts_of(view: SwarmView, standby: Standby, now_ns: int) -> list[Part]:
+    """Return all that can fail over as one part, and then each group of services that can't.
+
+    So a service that is tied to its host only holds up those with which it shares data.
+    """
+    whole = _part(view, standby, data_on(Catalog(view), standby.sources, standby.node_id), now_ns)
+    if not whole.hindrance or target_obstacle(view, standby):
+        return [whole]
+    free, hindered = Part(sources=()), []
+    for sources in _tied_sources(view, whole.sources, standby.node_id):
+        # the groups must also fit on the standby node together
+        joined = _part(view, standby, (*free.sources, *sources), now_ns)
+        if joined.hindrance:
+            hindered.append(_part(view, standby, sources, now_ns)._replace(obstacle=joined.obstacle))
+        else:
+            free = joined
+    return [free, *hindered] if free.sources else hindered
+
+
+def _tied_sources(view: SwarmView, sources: Sequence[str], node_id: str) -> list[tuple[str, ...]]:
+    """Split sources so that no service uses data of two parts."""
+    # each with the slots that use it
+    parts: list[tuple[tuple[str, ...], set[tuple[str, int]]]] = []
+    for source in sources:
+        names, slots = [source], set(group_of(view, (source,), node_id).slots)
+        for other_names, other_slots in [part for part in parts if not slots.isdisjoint(part[1])]:
+            parts.remove((other_names, other_slots))
+            names += other_names
+            slots |= other_slots
+        parts.append((tuple(sorted(names)), slots))
+    return [names for names, _ in parts]
+
+
+def _part(view: SwarmView, standby: Standby, sources: tuple[str, ...], now_ns: int) -> Part:
+    group, needed = _group_and_data(view, sources, standby.node_id)
+    services = tuple(dict(group.slots))
+    doubt = next(filter(None, map(standby.start_obstacles.get, services)), "")
+    return Part(sources, services, _obstacle(view, standby, group, needed, now_ns), doubt)
+
+
+def target_obstacle(view: SwarmView, standby: Standby) -> str:
     target = view.node(standby.standby_id)
     if target is None:
         return "it has no standby copy"
-    if obstacle := node_obstacle(target):
-        return f"its standby {obstacle}"
-    group, needed = _group_and_data(view, standby)
+    obstacle = node_obstacle(target)
+    return obstacle and f"its standby {obstacle}"
+
+
+def _obstacle(view: SwarmView, standby: Standby, group: Group, needed: tuple[str, ...], now_ns: int) -> str:
+    target, obstacle = view.node(standby.standby_id), target_obstacle(view, standby)
+    if target is None or obstacle:
+        return obstacle
     beside = (other for other in standbys_of(view, standby.node_id) if other.standby_id == target.id)
     copied = [source for other in beside for source in other.sources]
     for source in needed:
@@ -66,30 +126,34 @@ def failover_obstacle(view: SwarmView, standby: Standby, now_ns: int) -> str:
 def plan_failovers(
     view: SwarmView, node_id: str, copies: Mapping[str, PoolSnapshot], move_ids: Iterator[str], now_ns: int
 ) -> list[Failover]:
-    """Return a failover for each stack of a node. `copies`: what the standby nodes have, by the keys of their records.
+    """Return a failover for each part of a node's copies. `copies`: what the standby nodes have, by their keys.
 
     Stacks that share a volume have one failover.
     """
     standbys, failovers = standbys_of(view, node_id), []
     restored: set[str] = set()
     for standby in standbys:
-        if standby.sources and restored.issuperset(data_on(Catalog(view), standby.sources, node_id)):
-            continue
         beside = [copies[each.key] for each in standbys if each.key in copies and each.standby_id == standby.standby_id]
-        try:
-            failover = _failover(view, standby, beside, next(move_ids), now_ns)
-        except Conflict as error:
-            failover = Failover(FailoverPlan(stack=standby.stack, volumes=standby.sources, obstacle=error.message))
-        failovers.append(failover)
-        restored.update(failover.move.volumes if failover.move is not None else ())
+        for part in parts_of(view, standby, now_ns):
+            part = part._replace(sources=tuple(source for source in part.sources if source not in restored))
+            if standby.sources and not part.sources:
+                continue
+            try:
+                failover = _failover(view, standby, part, beside, next(move_ids), now_ns)
+            except Conflict as error:
+                failover = Failover(FailoverPlan(stack=standby.stack, volumes=part.sources, obstacle=error.message))
+            failovers.append(failover)
+            restored.update(failover.move.volumes if failover.move is not None else ())
     return failovers
 
 
-def _failover(view: SwarmView, standby: Standby, copies: Sequence[PoolSnapshot], move_id: str, now_ns: int) -> Failover:
-    """Raises Conflict."""
-    if obstacle := failover_obstacle(view, standby, now_ns):
-        raise Conflict(obstacle)
-    group, needed = _group_and_data(view, standby)
+def _failover(
+    view: SwarmView, standby: Standby, part: Part, copies: Sequence[PoolSnapshot], move_id: str, now_ns: int
+) -> Failover:
+    """Raises Conflict. A doubt may be out of date, so the restore finds out by itself."""
+    if part.obstacle:
+        raise Conflict(part.obstacle)
+    group, needed = _group_and_data(view, part.sources, standby.node_id)
     target = node_name(view.node(standby.standby_id), standby.standby_id)
     refuse_conflicting_move(view, group.volumes, (standby.standby_id,))
     by_source = {source: copy for copy in copies for source in copy.sources}
@@ -137,11 +201,10 @@ def data_without_copy(view: SwarmView, node_id: str) -> list[str]:
     return sorted({item.name for item in items if not is_part_of(item.name, copied)})
 
 
-def _group_and_data(view: SwarmView, standby: Standby) -> tuple[Group, tuple[str, ...]]:
-    """Return the slots that a failover moves, and the data that they have on the lost node."""
-    catalog = Catalog(view)
-    group = group_of(view, data_on(catalog, standby.sources, standby.node_id), standby.node_id)
-    return group, data_on(catalog, group.volumes, standby.node_id)
+def _group_and_data(view: SwarmView, sources: Sequence[str], node_id: str) -> tuple[Group, tuple[str, ...]]:
+    """Return the slots that a failover of these sources moves, and the data that they have on the lost node."""
+    group = group_of(view, sources, node_id)
+    return group, data_on(Catalog(view), group.volumes, node_id)
 
 
 def _steps_completed_since(view: SwarmView, stack: str, at_ns: int) -> Iterator[str]:

@@ -5,21 +5,27 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from shoal.core.data.backups.inventory import inventory
+from shoal.core.data.backups.inventory import DataItem, inventory
 from shoal.core.data.backups.redis import keeps_writes_in_memory
 from shoal.core.services.data_sources import is_part_of
+from shoal.core.settings.service import OWN_FOLDERS
 from shoal.core.standby.copies import OVERDUE_AGE_NS, PROMISED_AGE_NS, choose_standby, services_of_copy
-from shoal.core.standby.failover import failover_obstacle, standbys_of
+from shoal.core.standby.failover import parts_of, standbys_of, target_obstacle
 from shoal.core.standby.leases import failover_after_ns, wanted_lease
 from shoal.core.standby.pooling import is_pooled, is_standby_on, pool_of, pooled_sources
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.language.host_paths import is_data_folder
 from shoal.lib.units import format_time
 from shoal.model.findings import causes
 from shoal.model.objects import Node, node_name
 from shoal.model.status.finding import Finding
+from shoal.model.status.remedies import RemedyStep
 from shoal.model.volumes.standby import NODE_POOLS, POOL_LEASES, STANDBYS, Standby
+
+_AWAIT_STANDBY = RemedyStep("bring that node back; after a minute, any other one takes its place")
+_MAKE_RUNNABLE = RemedyStep("let a second node run these services: give it what they lack, or relax their constraints")
 
 
 class Protection(NamedTuple):
@@ -36,7 +42,8 @@ def protection_of(view: SwarmView, source: str, node_id: str, now_ns: int) -> Pr
         if is_part_of(source, standby.sources):
             lost_ns = now_ns - standby.behind_since_ns if standby.behind_since_ns else PROMISED_AGE_NS
             name = node_name(view.node(standby.standby_id), standby.standby_id)
-            obstacle = failover_obstacle(view, standby, now_ns) or standby.start_obstacle
+            parts = (part for part in parts_of(view, standby, now_ns) if is_part_of(source, part.sources))
+            obstacle = next((part.hindrance for part in parts), "")
             lease = POOL_LEASES.get(view, node_id)
             is_automatic = lease is not None and not lease.error and lost_ns <= OVERDUE_AGE_NS
             return Protection(name, lost_ns, obstacle, is_automatic)
@@ -81,25 +88,67 @@ def _copy_findings(view: SwarmView, standby: Standby, now_ns: int) -> Iterator[F
         yield causes.LAGGING_STANDBY.about(
             subject, since_ns, services=names, what=what, moment=moment, why=why, key=standby.key
         )
-    elif obstacle := failover_obstacle(view, standby, now_ns) or standby.start_obstacle:
-        yield causes.REFUSED_FAILOVER.about(subject, services=names, what=what, why=obstacle, key=standby.key)
+    else:
+        yield from _refusal_findings(view, standby, now_ns)
     for service in services:
         if keeps_writes_in_memory(service.spec):
             yield causes.UNWRITTEN_DATA.about(service)
 
 
-def _uncopied_findings(view: SwarmView) -> Iterator[Finding]:
-    """Name the data that is in no pool, unless it is just about to enter one."""
+def _refusal_findings(view: SwarmView, standby: Standby, now_ns: int) -> Iterator[Finding]:
+    general = _AWAIT_STANDBY if target_obstacle(view, standby) else _MAKE_RUNNABLE
+    for part in parts_of(view, standby, now_ns):
+        if part.hindrance and part.sources:
+            waiting = (item for item in _uncopied(view) if item.node_id == standby.node_id)
+            advice = [step for item in waiting if item.service.spec.name in part.services for step in _advice(item)]
+            yield causes.REFUSED_FAILOVER.about(
+                standby.stack or standby.hostname,
+                services=part.services,
+                what=f"{', '.join(part.services or part.sources)} on node {standby.hostname}",
+                why=part.hindrance,
+                advice=dict.fromkeys(advice or [general]),
+                key=f"{standby.key}/{part.sources[0]}",
+            )
+
+
+def _uncopied(view: SwarmView) -> Iterator[DataItem]:
     for item in inventory(view):
-        spec, pool = item.service.spec, pool_of(view, item.node_id)
-        if not is_pooled(spec) or not item.node_id or is_part_of(item.name, pool.stacks):
-            continue
+        is_in_pool = is_part_of(item.name, pool_of(view, item.node_id).stacks)
+        if is_pooled(item.service.spec) and item.node_id and not is_in_pool:
+            yield item
+
+
+def _belongs_in_pool(item: DataItem) -> bool:
+    spec = item.service.spec
+    return any(is_part_of(item.name, pooled_sources(spec, item.service.id, slot)) for slot in (item.slot, 1))
+
+
+def _advice(item: DataItem) -> list[RemedyStep]:
+    """Return how data that isn't meant for the pool gets a copy."""
+    if _belongs_in_pool(item):
+        return []
+    spec = item.service.spec
+    if not is_data_folder(item.name):
+        return [
+            RemedyStep(f"mount a named volume without options at {item.target} of {spec.name}, or make it read-only")
+        ]
+    label = f"{OWN_FOLDERS.label}={','.join((*OWN_FOLDERS.of(spec.labels), item.target))}"
+    return [
+        RemedyStep(f"if no program of the host uses {item.name}, deploy {spec.name} with {label} in its deploy.labels"),
+        RemedyStep(f"if {spec.name} only reads it, mount it read-only, and put it on the other hosts too"),
+    ]
+
+
+def _uncopied_findings(view: SwarmView) -> Iterator[Finding]:
+    """Name the data that is in no pool."""
+    for item in _uncopied(view):
+        pool = pool_of(view, item.node_id)
         why = pool.error or pool.move_errors.get(item.name) or "it has yet to enter the pool"
-        if not any(is_part_of(item.name, pooled_sources(spec, item.service.id, slot)) for slot in (item.slot, 1)):
+        if not _belongs_in_pool(item):
             why = "only plain volumes, and folders that Shoal has created, are copied"
         what = f"{source_text(item.name)} on node {node_name(view.node(item.node_id), item.node_id)}"
-        key = f"{item.node_id}/{item.name}"
-        yield causes.NO_STANDBY.about(item.name, services=(spec.name,), what=what, why=why, key=key)
+        key, services = f"{item.node_id}/{item.name}", (item.service.spec.name,)
+        yield causes.NO_STANDBY.about(item.name, services=services, what=what, why=why, key=key, advice=_advice(item))
 
 
 def _lease_findings(view: SwarmView, node: Node) -> Iterator[Finding]:

@@ -8,7 +8,7 @@ from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.extra_copies import needs_copies
 from shoal.core.data.volumes.moves.groups import group_of, may_be_running, tasks_using
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, reason_to_wait
-from shoal.core.data.volumes.sharing import created_paths, stack_label
+from shoal.core.data.volumes.sharing import own_paths, stack_label
 from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, mounted_data, outermost
 from shoal.core.settings.service import FAILOVER, QUORUM, has_shared_folders
 from shoal.core.settings.swarm import has_standby_copies
@@ -39,16 +39,13 @@ def is_pooled(spec: ServiceSpec) -> bool:
 
 
 def pooled_sources(spec: ServiceSpec, service_id: str, slot: int) -> tuple[str, ...]:
-    """Return a slot's volumes, and the folders that it writes to if Shoal has created them.
-
-    A folder that was there before may have other users on the host, whom nobody would stop while it enters the pool.
-    """
+    """Return a slot's volumes, and those of Shoal's own folders that it writes to."""
     if not is_pooled(spec):
         return ()
-    created = () if has_shared_folders(spec.labels) else created_paths(spec)
+    own = () if has_shared_folders(spec.labels) else own_paths(spec)
     volumes = [name for name in mounted_data(spec, service_id, slot) if not is_folder(name)]
     written = mounted_data(spec, service_id, slot, written=True)
-    return outermost([*volumes, *(path for path in written if is_folder(path) and is_part_of(path, created))])
+    return outermost([*volumes, *(path for path in written if is_folder(path) and is_part_of(path, own))])
 
 
 def pool_of(view: SwarmView, node_id: str) -> NodePool:

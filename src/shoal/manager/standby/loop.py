@@ -112,7 +112,10 @@ class Standbys:
                 services = services_of_copy(view, standby)
                 revisions = tuple(filter(None, (view.revision(each.id, each.spec_version) for each in services)))
                 revision_ids = (revision.id for revision in revisions)
-                yield (key, "images", holder.id, *revision_ids), partial(self._prepare, standby, revisions)
+                yield (
+                    (key, "images", holder.id, standby.sources, *revision_ids),
+                    partial(self._prepare, standby, revisions),
+                )
 
     async def _tend(self, node_id: str) -> None:
         await PoolTender(self._work, node_id, self._note_report, self._restarting).run()
@@ -131,24 +134,30 @@ class Standbys:
 
     async def _prepare(self, standby: Standby, revisions: tuple[Revision, ...]) -> float:
         """Have the standby node pull the images of a failover, and check that it has what else they mount."""
-        call = calls.CheckTarget(
-            move_id="", volumes=standby.sources, size_bytes=0, revisions=revisions, is_restore=True, is_from_pool=True
-        )
-        obstacle = ""
-        try:
-            await request_of_node(self._work, standby.standby_id, call)
-        except NotLeader:
-            raise
-        except Unavailable:
-            return ROUND_SECONDS
-        except ShoalError as error:
-            obstacle = error.message
+        obstacles = {}
+        for revision in revisions:
+            call = calls.CheckTarget(
+                move_id="",
+                volumes=standby.sources,
+                size_bytes=0,
+                revisions=(revision,),
+                is_restore=True,
+                is_from_pool=True,
+            )
+            try:
+                await request_of_node(self._work, standby.standby_id, call)
+            except NotLeader:
+                raise
+            except Unavailable:
+                return ROUND_SECONDS
+            except ShoalError as error:
+                obstacles[revision.spec.name] = error.message
 
         def plan(view: View) -> Planned[None]:
             stored = STANDBYS.get(view, standby.key)
-            if stored is None or stored.start_obstacle == obstacle:
+            if stored is None or stored.start_obstacles == obstacles:
                 return Planned((), None)
-            return Planned([STANDBYS.put(view, standby.key, replace(stored, start_obstacle=obstacle))], None)
+            return Planned([STANDBYS.put(view, standby.key, replace(stored, start_obstacles=obstacles))], None)
 
         await self._store.update_with_retries(plan)
-        return PREPARATION_RETRY_SECONDS if obstacle else PREPARATION_SECONDS
+        return PREPARATION_RETRY_SECONDS if obstacles else PREPARATION_SECONDS

@@ -250,7 +250,8 @@ NO_STANDBY = Cause("no-standby", kinds.STANDBY, "{what} has no standby copy: {wh
     steps=(RemedyStep("if that is meant:", "shoal finding accept standby {name}"),), severity=RISK, key="{key}/none")
 REFUSED_FAILOVER = Cause("refused-failover", kinds.STANDBY, "a failover of {what} would fail: {why}",
     meaning="The standby node has the data, but couldn't run its services.",
-    steps=(RemedyStep("remove the cause"),), severity=RISK, key="{key}/refused")
+    steps=(RemedyStep("if they may wait for their host:", "shoal finding accept standby {name}"),),
+    severity=RISK, key="{key}/refused")
 MANUAL_FAILOVER = Cause("manual-failover", kinds.STANDBY, "a failover of node {name} would wait for a person: {why}",
     meaning="A node has no lease in spite of `--standby-failover`.",
     steps=(RemedyStep("have three managers that can run its services"),), severity=RISK, key="{id}/lease")

@@ -56,7 +56,7 @@ class Standby(Struct):
         behind_since_ns: the moment of that copy, if it is older than promised; else 0.
         error: why the last round has failed.
         refused_by: the node that last couldn't take the copy.
-        start_obstacle: why the standby node couldn't start the services, as when it can't get an image.
+        start_obstacles: by service, why the standby node couldn't start it, as when it can't get its image.
         orphaned_at_ns: when its node was removed from the swarm.
     """
 
@@ -68,7 +68,7 @@ class Standby(Struct):
     behind_since_ns: int = 0
     error: str = ""
     refused_by: str = ""
-    start_obstacle: str = ""
+    start_obstacles: dict[str, str] = {}
     orphaned_at_ns: int = 0
 
     @property

@@ -18,6 +18,7 @@ from shoal.core.data.volumes.one_copy import can_keep_one_copy, disk_volumes
 from shoal.core.data.volumes.sharing import (
     bound_paths,
     created_paths,
+    entrusted_paths,
     is_spread,
     local_volumes,
     memory_volumes,
@@ -41,6 +42,7 @@ from shoal.model.base import Spec, Struct
 from shoal.model.deployments import Remark
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.specs import ServiceSpec
+from shoal.model.volumes.standby import NODE_POOLS
 
 
 class ServiceFolders(Spec):
@@ -96,7 +98,7 @@ class Folders:
         self._plan_services(specs)
 
     def _plan_services(self, specs: Sequence[ServiceSpec]) -> None:
-        made = {path for spec in specs for path in self._created_so_far(spec)}
+        made = self._own_paths(specs)
         together = [spec for spec in specs if not is_spread(spec)]
 
         def is_local(path: str) -> bool:
@@ -164,8 +166,8 @@ class Folders:
         # a stack that was removed gets the home again that its folders had
         if not is_deployed and any(binding.home_label for binding in self._homes.catalog.firm_bindings(*paths)):
             return True
-        # any other node would create an empty folder too
-        made = {path for spec in group for path in self._created_so_far(spec)}
+        # any other node would create an empty folder too, or has an outdated one
+        made = self._own_paths(group)
         if any(path in made or not self._holders(path) for path in paths):
             return True
         if needs_chosen_home(group) and len(allowed) > 1 and (is_tied or not is_deployed):
@@ -268,6 +270,10 @@ class Folders:
         # a service that moves with its folders must not create them at its earlier home
         if earlier is None or earlier.id == home_id:
             kept.update(self._created_so_far(spec))
+        pool = NODE_POOLS.get(self._view, home_id)
+        if pool is not None and self._view.service_named(spec.name) is None:
+            # a stack that was removed has left its folders in the pool, and they are still Shoal's own
+            kept.update(self._creatable.intersection(pool.stacks))
         if at_home is not None:
             kept &= at_home
         new = self._new(spec, paths, is_node_away=at_home is None)
@@ -450,6 +456,10 @@ class Folders:
             # a folder that the service has used so far is presumably on that node
             creatable = creatable.difference(self._mounted_so_far(spec))
         return [path for path in paths if path in creatable and not self._holders(path)]
+
+    def _own_paths(self, specs: Sequence[ServiceSpec]) -> set[str]:
+        """Return the folders that are never shared storage, however many nodes have one of that path."""
+        return {path for spec in specs for path in (*self._created_so_far(spec), *entrusted_paths(spec))}
 
     def _created_so_far(self, spec: ServiceSpec) -> list[str]:
         """Return the sources that the running service creates, and still may. Changing that would replace its tasks."""

@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from shoal.core.data.volumes.changes import requested_volumes
 from shoal.core.services.constraint import placement_of
-from shoal.core.services.data_sources import all_mounts, has_slots, is_of_node
+from shoal.core.services.data_sources import all_mounts, has_slots, is_listed_in, is_of_node
 from shoal.core.services.defaults import replicas_of
 from shoal.core.services.kept_mounts import is_unnamed
-from shoal.core.settings.service import QUORUM, STATEFUL
-from shoal.language.host_paths import is_within
+from shoal.core.settings.service import OWN_FOLDERS, QUORUM, STATEFUL
+from shoal.language.host_paths import is_data_folder, is_within
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.containers.spec import Mount
 from shoal.model.specs import ServiceSpec
@@ -35,6 +35,17 @@ def created_paths(spec: ServiceSpec) -> list[str]:
     """Return the sources of the bind mounts that a node creates if they are missing."""
     mounts = mounts_of(spec, "bind")
     return [mount.source for mount in mounts if mount.bind_options is not None and mount.bind_options.create_mountpoint]
+
+
+def entrusted_paths(spec: ServiceSpec) -> list[str]:
+    """Return the folders that a service writes to, and of which a person has said that the host doesn't use them."""
+    written = (mount for mount in mounts_of(spec, "bind") if not mount.read_only and is_data_folder(mount.source))
+    return [mount.source for mount in written if is_listed_in(OWN_FOLDERS, spec, mount)]
+
+
+def own_paths(spec: ServiceSpec) -> list[str]:
+    """Return the folders that Shoal may move unasked. Any other may have users on the host, whom nobody would stop."""
+    return [*created_paths(spec), *entrusted_paths(spec)]
 
 
 def local_volumes(spec: ServiceSpec) -> dict[str, bool]:

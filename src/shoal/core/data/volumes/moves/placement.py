@@ -15,7 +15,7 @@ from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import has_volume
 from shoal.core.data.volumes.moves.obstacles import slot_obstacle
 from shoal.core.data.volumes.named_storage import mounted_spec
-from shoal.core.data.volumes.sharing import created_paths, is_spread
+from shoal.core.data.volumes.sharing import is_spread, own_paths
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
     is_folder,
@@ -126,7 +126,7 @@ def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> 
 def _moves_unasked(view: SwarmView, service: Service, slot: int) -> bool:
     """A folder that was there before its service may have other users on the host, so only a person moves it."""
     folders = filter(is_folder, mounted_data(service.spec, service.id, slot, written=True))
-    return may_move(view, service, slot) and all(is_part_of(path, created_paths(service.spec)) for path in folders)
+    return may_move(view, service, slot) and all(is_part_of(path, own_paths(service.spec)) for path in folders)
 
 
 def carried_data(service: Service, slot: int) -> list[str]:
