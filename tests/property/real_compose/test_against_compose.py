@@ -15,7 +15,7 @@ from tests.property.real_compose.projects import Sample, Tagged, shrunk
 from tests.seeds import NEW_SEED
 from tests.vectors.datadriven import vectors_folder
 
-MANUAL = Path(__file__).parents[3] / "docs/reference/compose-files.md"
+MANUAL = Path(__file__).parents[3] / "docs/internals/compose-corner-cases.md"
 
 
 @pytest.fixture
@@ -86,8 +86,7 @@ def test_each_row_of_the_table_is_still_a_difference(judge, row):
 
 
 def test_the_manual_has_the_same_table():
-    section = MANUAL.read_text().partition("## Where Shoal reads a project differently")[2].partition("\n## ")[0]
-    rows = re.findall(r"(?m)^\| (.*) \| (.*) \|$", section)[1:]
+    rows = re.findall(r"(?m)^\| (.*) \| (.*) \|$", MANUAL.read_text())[1:]
     assert rows == [(row.case, row.reason) for row in TABLE]
 
 

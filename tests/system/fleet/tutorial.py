@@ -1,4 +1,4 @@
-"""Runs the production tutorial as printed, except for its first block, which has the reader's own values."""
+"""Runs the production tutorial as printed, except for the blocks with the reader's own values."""
 
 import shlex
 import subprocess
@@ -11,11 +11,13 @@ from tests.system.test_docs import DOCS, blocks
 
 # on an emulated machine, each further megabyte takes a third of a second
 ONLY_POSTGRES = "dash coreutils grep sed libc-bin gosu postgresql"
+OWN_VALUES = ("A=", "BUCKET=", "WEBHOOK=")
 
 
 def tutorial_script(values: str, site: str, preparation: str = "") -> str:
     """`site`: the address and port that the domain leads to. `preparation`: runs once the swarm is formed."""
-    _, forming, *rest = blocks(DOCS / "tutorial" / "production.md")
+    printed = blocks(DOCS / "tutorial" / "production.md")
+    forming, *rest = (block for block in printed if not block.startswith(OWN_VALUES))
     values += f" DOMAIN=shop.test KEY_ID=x KEY=x WEBHOOK={URL} HEARTBEAT={URL}"
     changes = shlex.join(("--change", "\n".join((SEARCH_PATH, *SETTINGS["postgres:17"]))))
     postgres = root_filesystem(ONLY_POSTGRES)

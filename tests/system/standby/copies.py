@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 
 import pytest
@@ -14,22 +13,23 @@ from tests.system.swarm import get
 from tests.waiting import wait_for
 
 needs_btrfs = pytest.mark.skipif(
-    "btrfs" not in Path("/proc/filesystems").read_text()
-    or not shutil.which("btrfs")
-    or not Path("/dev/loop-control").exists(),
-    reason="needs btrfs and loop devices",
+    "btrfs" not in Path("/proc/filesystems").read_text() or not Path("/dev/loop-control").exists(),
+    reason="this kernel has no btrfs or no loop devices",
 )
 
 
-def copy_of(manager: LabNode, node: LabNode) -> dict:
-    """Return the standby copy of a node's only stack; empty if it has none, or there is no leader."""
+def copy_of(manager: LabNode, node: LabNode, stack: str | None = None) -> dict:
+    """Return the standby copy of a node's only stack, or of one; empty if it has none, or there is no leader."""
     status, body = manager.request("GET", "/shoal/standby")
-    return next((each for each in body["Copies"] if each["Node"] == node.name), {}) if status == 200 else {}
+    of_node = (each for each in (body["Copies"] if status == 200 else ()) if each["Node"] == node.name)
+    return next((each for each in of_node if stack in (None, each["Stack"])), {})
 
 
-def wait_for_copy(manager: LabNode, node: LabNode, after_ns: int, volumes: int = 1, seconds: float = 120) -> dict:
+def wait_for_copy(
+    manager: LabNode, node: LabNode, after_ns: int, volumes: int = 1, seconds: float = 120, stack: str | None = None
+) -> dict:
     def fresh() -> dict | None:
-        copy = copy_of(manager, node)
+        copy = copy_of(manager, node, stack)
         is_fresh = copy.get("Time") and parse_time_ns(copy["Time"]) > after_ns
         return copy if is_fresh and len(copy["Volumes"]) >= volumes else None
 
