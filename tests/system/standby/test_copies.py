@@ -184,6 +184,21 @@ def test_new_data_begins_in_the_pool_and_stays_there(tmp_path: Path) -> None:
         assert (inside(m1, "cat /data/rows").split(), filesystems(m1)) == (["a"], {BTRFS})
 
 
+def test_a_backup_with_stop_has_what_a_program_writes_when_it_stops(tmp_path: Path) -> None:
+    with running_lab(1, 1) as lab:
+        m1 = lab.node("m1")
+        create_repository(m1, "backups", tmp_path)
+        m1.shoal("swarm", "update", "--standby", "--backup-repository", "backups")
+        script = "trap 'echo saved >/data/rows; exit' TERM; echo running >/data/rows; sleep 9999 & wait"
+        flags = ("--no-resolve-image", "--name", "shop_db", "--mount", "src=data,dst=/data")
+        m1.shoal("service", "create", *flags, "--backup-consistency", "stop", "busybox", "sh", "-c", script)
+        assert inside(m1, "stat -f -c %t /data").strip() == BTRFS
+        m1.shoal("volume", "backup", "data")
+        m1.shoal("volume", "restore", "--to", "restored", "--node", "m1", "data")
+        assert (m1.data_root / "volumes/restored/_data/rows").read_text() == "saved\n"
+        task_id(m1)
+
+
 def create_db(manager: LabNode, *flags: str) -> None:
     flags += ("--mount", "src=data,dst=/data", "--update-monitor", "100ms", "--stop-grace-period", "0s")
     manager.shoal("service", "create", "--no-resolve-image", "--name", "shop_db", *flags, "busybox", "sleep", "9999")

@@ -61,14 +61,22 @@ class ConsistentCopies:
             if not passes.has_passed:
                 raise ShoalError(f"rsync failed: {flaws[-1]}")
         self._meter.begin("copying the last changes")
+        async with self.without_writes(end, call, names):
+            for passes, target in copies:
+                await passes.to_directory(target, is_last=True)
+            for name, directory in zip(names, directories, strict=True):
+                if is_folder(name):
+                    await in_own_thread(self._engine.ledgers.pack, name, directory)
+
+    @contextlib.asynccontextmanager
+    async def without_writes(
+        self, end: NodeEnd, call: calls.SaveSnapshots | calls.PackArchive, names: list[str]
+    ) -> AsyncIterator[None]:
+        """Keep the volumes' writers paused or stopped during the block, as the call asks. Raises Conflict."""
         still = self._paused(names) if call.consistency == PAUSE else self._stopped(end, names)
         try:
             async with asyncio.timeout(call.stop_seconds + MAX_STILL_SECONDS), still:
-                for passes, target in copies:
-                    await passes.to_directory(target, is_last=True)
-                for name, directory in zip(names, directories, strict=True):
-                    if is_folder(name):
-                        await in_own_thread(self._engine.ledgers.pack, name, directory)
+                yield
         except TimeoutError:
             raise Conflict(
                 f"the service would have been away for more than {MAX_STILL_SECONDS:g} s, and goes on: "

@@ -18,7 +18,7 @@ from shoal.agent.backups.restores import NodeRestores
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies
-from shoal.agent.volumes.users import plain_volume
+from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, running_writers
 from shoal.core.services.data_sources import is_folder
 from shoal.engine.backups import DUMP_FILE, STATE_FILE, STATE_KEY_FILE, Restic
 from shoal.engine.engine import RuncEngine
@@ -121,11 +121,15 @@ class NodeBackups:
                 (directory / DATA).mkdir(parents=True)
             warning = ""
             pool = self._parts.pool if kind == FILES else None
-            is_pooled = pool is not None and await pool.has_together(names)
-            if kind == FILES and (call.consistency != STOP or is_pooled):
+            if kind == FILES and call.consistency != STOP:
                 warning = await space.enter_async_context(saved_memory(self._engine, names))
-            if pool is not None and is_pooled:
-                directories = list(await space.enter_async_context(pool.snapshot_for_backup(names)))
+            if pool is not None and await pool.has_together(names):
+                async with contextlib.AsyncExitStack() as stop:
+                    # a snapshot replaces a pause, but lacks what a program only writes when it stops
+                    if call.consistency == STOP:
+                        refuse_standalone_users(running_writers(self._engine, names))
+                        await stop.enter_async_context(self._copies.without_writes(end, call, names))
+                    directories = list(await space.enter_async_context(pool.snapshot_for_backup(names)))
             elif is_live:
                 directories = [await self._live(*each) for each in zip(names, directories, strict=True)]
             elif kind == FILES:
