@@ -62,9 +62,9 @@ def things_set_aside(root: Path) -> list[tuple[Path, str]]:
 
 
 def read_records(paths: Iterable[Path], kind: type[T]) -> dict[Path, T]:
-    """Decode JSON files, and set aside those that can't be."""
+    """Decode JSON files, and set aside those that can't be. One that was removed since it was listed is left out."""
     records = {}
     for path in sorted(paths):
-        with setting_aside(path):
+        with setting_aside(path), contextlib.suppress(FileNotFoundError):
             records[path] = msgspec.json.decode(path.read_bytes(), type=kind)
     return records
