@@ -69,7 +69,7 @@ class PoolPlaces:
 
     def entry_at(self, place: Path) -> str:
         """Return the entry that is mounted at a place, or that its stub names; empty if it isn't in a pool."""
-        return _stub_entry(place) or pooled_mounts().get(place.resolve(), "")
+        return stub_entry(place) or pooled_mounts().get(place.resolve(), "")
 
     def mounted(self) -> dict[Path, str]:
         """Return the entries of this pool that are mounted, by their places. The nodes of a lab see each other's."""
@@ -82,13 +82,13 @@ class PoolPlaces:
 
     def attach(self, place: Path) -> None:
         """Mount the data over a stub, if the pool has it."""
-        entry = _stub_entry(place)
+        entry = stub_entry(place)
         if entry and (self.mount / entry / DATA).is_dir():
             syscalls.mount(str(self.mount / entry / DATA), place, "", syscalls.MS_BIND, "")
 
     def require(self, place: Path) -> None:
         """Raise Conflict if a container would find a stub instead of the data."""
-        if _stub_entry(place):
+        if stub_entry(place):
             raise Conflict(f"the data of {place} is in the pool {self.image}, which isn't mounted: see shoal status")
 
     def detach(self, place: Path) -> None:
@@ -148,7 +148,8 @@ class PoolPlaces:
                 _log.error("cannot mount a directory of the pool", path=str(place), reason=str(error))
 
 
-def _stub_entry(place: Path) -> str:
+def stub_entry(place: Path) -> str:
+    """Return the entry that a visible stub names; empty for any other directory."""
     try:
         # a container may have put anything under this name, such as a link or a pipe
         descriptor = os.open(place / STUB_FILE, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)

@@ -10,7 +10,7 @@ from shoal.core.data.volumes.moves.requests import plan_new_move
 from shoal.core.standby import space
 from shoal.core.standby.copies import needless_snapshots, sources_to_copy, wanted_standbys
 from shoal.core.standby.leases import awaits_failover, is_failing_over, is_recent
-from shoal.core.standby.pooling import is_pooled, moves_within_node
+from shoal.core.standby.pooling import due_moves, is_pooled, moves_within_node
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Remove
 from shoal.model.specs import Placement
@@ -42,7 +42,8 @@ def test_each_group_of_services_restarts_once():
     assert moves_within_node(swarm.view, swarm.home, is_leaving=False) == []
     leaving = moves_within_node(swarm.view, swarm.home, is_leaving=True)
     swarm.set_pool(swarm.home, stacks={})
-    assert moves_within_node(swarm.view, swarm.home, is_leaving=False) == leaving
+    entering = moves_within_node(swarm.view, swarm.home, is_leaving=False)
+    assert entering == [move._replace(is_leaving=False) for move in leaving]
     assert [(sorted(move.stacks), move.services) for move in leaving] == [
         (["data"], ("db",)),
         (["static", "uploads"], ("web", "worker")),
@@ -75,6 +76,23 @@ def test_a_removed_volume_stays_required_so_that_its_copy_is_kept():
     assert sources_to_copy(swarm.view, swarm.standby) == ("data", "logs")
 
 
+def test_a_volume_that_no_service_mounts_any_longer_may_go():
+    swarm = StandbySwarm(spec_of("db", "data", "logs"))
+    swarm.copy()
+    swarm.update(swarm.view.service_named("db").id, lambda _spec: spec_of("db", "data"))
+    swarm.settle()
+    swarm.list_volumes(swarm.home, remove=("logs",))
+    swarm.set_pool(swarm.home, stacks={"data": ""})
+    assert sources_to_copy(swarm.view, swarm.standby) == ("data",)
+    # a host that dies before its next round is failed over once
+    swarm.set_state(swarm.home, NodeState.DOWN)
+    swarm.settle()
+    ((_, move),) = swarm.failovers()
+    swarm.apply(*plan_new_move(swarm.view, move))
+    swarm.carry_out(move)
+    assert swarm.failovers() == []
+
+
 def test_a_copy_lasts_until_its_failover_is_done():
     swarm = StandbySwarm(spec_of("db", "data", "logs"))
     swarm.copy()
@@ -89,6 +107,22 @@ def test_a_copy_lasts_until_its_failover_is_done():
     swarm.carry_out(move)
     assert swarm.places() == [standby.standby_id]
     assert standby.key not in wanted_standbys(swarm.view, swarm.now_ns)
+
+
+def test_a_folder_leaves_the_pool_of_a_host_that_was_failed_over():
+    swarm = StandbySwarm(spec_of("db", "data", "/srv/media", labels={"home": "n1", "own-folders": "all"}))
+    swarm.copy()
+    assert due_moves(swarm.view, swarm.home) == []
+    swarm.set_state(swarm.home, NodeState.DOWN)
+    swarm.settle()
+    ((_, move),) = swarm.failovers()
+    swarm.apply(*plan_new_move(swarm.view, move))
+    swarm.carry_out(move)
+    swarm.set_state(swarm.home, NodeState.READY)
+    swarm.settle()
+    assert due_moves(swarm.view, swarm.home) == [({"/srv/media": ""}, (), True)]
+    swarm.set_pool(swarm.home, stacks={"data": ""})
+    assert due_moves(swarm.view, swarm.home) == []
 
 
 def test_the_copy_of_a_removed_node_stays_for_a_week():

@@ -199,6 +199,20 @@ def test_a_backup_with_stop_has_what_a_program_writes_when_it_stops(tmp_path: Pa
         task_id(m1)
 
 
+def test_a_stack_that_starts_over_begins_in_the_pool_again(tmp_path: Path) -> None:
+    with running_lab(1, 1) as lab:
+        m1 = lab.node("m1")
+        m1.shoal("swarm", "update", "--standby")
+        deploy(m1, tmp_path)
+        wait_for_copy(m1, home_of(lab, m1, "shop_db"), write(m1, "a"), volumes=3)
+        m1.shoal("stack", "rm", "--volumes", "--force", "shop")
+        deploy(m1, tmp_path, "anew")
+        first = task_id(m1)
+        assert (inside(m1, "cat /data/schema"), filesystems(m1)) == ("anew\n", {BTRFS})
+        wait_for_copy(m1, home_of(lab, m1, "shop_db"), write(m1, "b"), volumes=3)
+        assert (task_id(m1), get(m1, "/shoal/status")["Alerts"]) == (first, [])
+
+
 def create_db(manager: LabNode, *flags: str) -> None:
     flags += ("--mount", "src=data,dst=/data", "--update-monitor", "100ms", "--stop-grace-period", "0s")
     manager.shoal("service", "create", "--no-resolve-image", "--name", "shop_db", *flags, "busybox", "sleep", "9999")

@@ -34,6 +34,7 @@ from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.base import Done
 from shoal.model.containers.container import Container, RunStatus
 from shoal.model.volumes import calls, pool_calls
+from shoal.model.volumes.stamps import Damage
 from shoal.rpc.relay import NodeEnd
 
 _log = structlog.get_logger(__name__)
@@ -81,9 +82,11 @@ class Pooling:
     async def admit(self, sources: Collection[str], stack: str) -> None:
         """Put data that no task has used yet into the pool, so that no restart is needed for that."""
         async with self._admitting:
-            pooled, stamped = await in_own_thread(self.entries), self._parts.stamps.report().stamps
+            pooled, stamps = await in_own_thread(self.entries), await self._parts.stamps.check(sources)
             for source in sources:
-                if source in stamped or is_part_of(source, pooled) or self._running_users((source,)):
+                # a stamp outlives its volume, and a new one of that name is another directory
+                is_used = source in stamps and stamps[source].damage != Damage.REPLACED
+                if is_used or is_part_of(source, pooled) or self._running_users((source,)):
                     continue
                 try:
                     relocating = self._relocating({source: stack}, is_leaving=False)

@@ -13,9 +13,9 @@ from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.moves.groups import group_of
 from shoal.core.data.volumes.moves.obstacles import conflicting_move
 from shoal.core.services.constraint import may_run_on
-from shoal.core.services.data_sources import is_part_of
+from shoal.core.services.data_sources import has_source
 from shoal.core.settings.swarm import STANDBY_FAILOVER
-from shoal.core.standby.pooling import is_standby_on
+from shoal.core.standby.pooling import data_on, is_standby_on
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
@@ -35,14 +35,6 @@ STANDBY_PATIENCE_NS = 60 * SECOND_NS
 ORPHAN_KEPT_NS = 7 * 24 * 3600 * SECOND_NS
 DEPLOYMENTS_KEPT = 3
 DEPLOYMENT_SNAPSHOT_KEPT_NS = 24 * 3600 * SECOND_NS
-
-
-def data_on(catalog: Catalog, sources: Sequence[str], node_id: str) -> tuple[str, ...]:
-    """Return those of these volumes and folders for which a slot still depends on a node."""
-    known = [source for source in catalog.sources() if is_part_of(source, sources)]
-    bindings = [binding for source in known for binding in catalog.bindings_in_force(source)]
-    needed = [binding.source for binding in bindings if binding.node_id == node_id]
-    return tuple(source for source in sources if any(is_part_of(each, (source,)) for each in needed))
 
 
 def wanted_standbys(view: SwarmView, now_ns: int) -> dict[str, Standby]:
@@ -74,8 +66,9 @@ def sources_to_copy(view: SwarmView, standby: Standby) -> tuple[str, ...]:
 
 def _is_missed(view: SwarmView, catalog: Catalog, source: str, node_id: str) -> bool:
     copy = catalog.copy_on(source, node_id)
-    has_service = any(view.service_named(binding.service_name) for binding in catalog.bindings_in_force(source))
-    return has_service and copy.state == CopyState.LOST and not copy.is_accepted
+    bindings = catalog.bindings_in_force(source)
+    is_mounted = any(has_source(view.service_named(each.service_name), each.slot, source) for each in bindings)
+    return is_mounted and copy.state == CopyState.LOST and not copy.is_accepted
 
 
 def reason_to_keep_copy(view: SwarmView, standby: Standby, sources: tuple[str, ...]) -> str:

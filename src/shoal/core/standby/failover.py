@@ -13,8 +13,7 @@ from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obs
 from shoal.core.data.volumes.moves.requests import refuse_conflicting_move
 from shoal.core.deployments.history import last_deployment, services_of
 from shoal.core.services.data_sources import is_part_of
-from shoal.core.standby.copies import data_on
-from shoal.core.standby.pooling import is_pooled
+from shoal.core.standby.pooling import data_on, is_pooled
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict

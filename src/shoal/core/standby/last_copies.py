@@ -6,7 +6,7 @@ import shlex
 
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.services.data_sources import is_part_of
-from shoal.core.standby.copies import data_on
+from shoal.core.standby.pooling import data_on
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from shoal.core.data.copies.catalog import Catalog
@@ -25,6 +26,7 @@ class MoveWithinNode(NamedTuple):
 
     stacks: dict[str, str]
     services: tuple[str, ...]
+    is_leaving: bool
 
 
 def is_standby_on(view: SwarmView) -> bool:
@@ -50,6 +52,14 @@ def pooled_sources(spec: ServiceSpec, service_id: str, slot: int) -> tuple[str, 
 
 def pool_of(view: SwarmView, node_id: str) -> NodePool:
     return NODE_POOLS.get(view, node_id) or NodePool()
+
+
+def data_on(catalog: Catalog, sources: Sequence[str], node_id: str) -> tuple[str, ...]:
+    """Return those of these volumes and folders for which a slot still depends on a node."""
+    known = [source for source in catalog.sources() if is_part_of(source, sources)]
+    bindings = [binding for source in known for binding in catalog.bindings_in_force(source)]
+    needed = [binding.source for binding in bindings if binding.node_id == node_id and not catalog.is_given_up(binding)]
+    return tuple(source for source in sources if any(is_part_of(each, (source,)) for each in needed))
 
 
 def wanted_in_pool(view: SwarmView, node_id: str) -> dict[str, str]:
@@ -80,8 +90,26 @@ def moves_within_node(view: SwarmView, node_id: str, *, is_leaving: bool) -> lis
         names = {
             view.revision_of(task).spec.name for task in tasks_with(view, tuple(sources), node_id) if task.is_wanted
         }
-        moves.append(MoveWithinNode({source: due.pop(source) for source in sources}, tuple(sorted(names))))
+        moves.append(MoveWithinNode({source: due.pop(source) for source in sources}, tuple(sorted(names)), is_leaving))
     return moves
+
+
+def outdated_folders(view: SwarmView, node_id: str) -> list[MoveWithinNode]:
+    """Return the pooled folders whose slots have all gone on elsewhere, as after a failover.
+
+    They leave the pool, since nobody could rename or remove a mount point, and no move could come back to it.
+    """
+    catalog, moves = Catalog(view), []
+    for path, stack in sorted(pool_of(view, node_id).stacks.items()):
+        if is_folder(path) and catalog.firm_bindings_on(path, node_id) and not data_on(catalog, (path,), node_id):
+            moves += [] if tasks_with(view, (path,), node_id) else [MoveWithinNode({path: stack}, (), is_leaving=True)]
+    return moves
+
+
+def due_moves(view: SwarmView, node_id: str) -> list[MoveWithinNode]:
+    if not is_standby_on(view):
+        return moves_within_node(view, node_id, is_leaving=True)
+    return [*moves_within_node(view, node_id, is_leaving=False), *outdated_folders(view, node_id)]
 
 
 def tasks_with(view: SwarmView, sources: tuple[str, ...], node_id: str) -> list[Task]:

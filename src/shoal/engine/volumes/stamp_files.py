@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.core.services.data_sources import is_folder
+from shoal.engine.pool_places import pooled_mounts, stub_entry
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.engine.volumes.sightings import find_databases, held_locks
 from shoal.lib.disk import syscalls
@@ -67,7 +68,11 @@ class StampFiles:
         path, volumes_root = self._path(source), self._volumes.copies_root.parent
         # the disk of a volume that was removed is still mounted
         real = Path(os.path.realpath(path or volumes_root))
-        found = Directory(mount_points=tuple(str(each) for each in (real, *real.parents) if os.path.ismount(each)))
+        pooled, places = pooled_mounts(), (real, *real.parents)
+        found = Directory(
+            mount_points=tuple(str(each) for each in places if os.path.ismount(each) and each not in pooled),
+            is_stub=any(map(stub_entry, places)),
+        )
         if path is None or not path.is_dir():
             return found
         status = path.stat()

@@ -12,8 +12,8 @@ from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.core.standby.copies import ROUND_SECONDS
 from shoal.core.standby.pooling import (
     MoveWithinNode,
+    due_moves,
     is_standby_on,
-    moves_within_node,
     pool_of,
     reason_to_stay,
     tasks_with,
@@ -123,11 +123,11 @@ class PoolTender:
         async with self._restarting:
             # data that a new task has just put into the pool must not restart that task
             await self._tend()
-            is_leaving, move = not is_standby_on(self._store.view), self._next_move()
+            move = self._next_move()
             if move is None:
                 return False
             try:
-                await self._move(move, is_leaving)
+                await self._move(move)
             except (Unavailable, NotLeader):
                 raise
             except ShoalError as error:
@@ -145,13 +145,13 @@ class PoolTender:
         view, now_seconds = self._store.view, self._work.clock.monotonic()
         if NODE_POOLS.get(view, self._node_id) is None or pool_of(view, self._node_id).error:
             return None
-        for move in moves_within_node(view, self._node_id, is_leaving=not is_standby_on(view)):
+        for move in due_moves(view, self._node_id):
             is_due = all(self._retry_at_seconds.get(source, 0.0) <= now_seconds for source in move.stacks)
             if is_due and not reason_to_stay(view, tuple(move.stacks), self._node_id):
                 return move
         return None
 
-    async def _move(self, move: MoveWithinNode, is_leaving: bool) -> None:
+    async def _move(self, move: MoveWithinNode) -> None:
         sources = tuple(move.stacks)
 
         def plan_stop(view: View) -> Planned[None]:
@@ -161,7 +161,7 @@ class PoolTender:
             return Planned(plan_replacements(view, tasks, self._work.ids.new, self._store.clock.now_ns()), None)
 
         async with stream_to(self._work, self._node_id) as end:
-            await end.request(pool_calls.MoveWithinNode(stacks=move.stacks, is_leaving=is_leaving))
+            await end.request(pool_calls.MoveWithinNode(stacks=move.stacks, is_leaving=move.is_leaving))
             if reason := await self._until(lambda view: reason_to_stay(view, sources, self._node_id), MAX_WAIT_SECONDS):
                 raise Conflict(f"after {MAX_WAIT_SECONDS:.0f} s, {reason}")
             await end.send(pool_calls.FinishWithinNode())

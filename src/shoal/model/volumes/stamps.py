@@ -80,7 +80,9 @@ class Directory(Struct):
         inode: 0 if there is no directory.
         marked_by, marked_generation: the daemon and the generation in the directory's extended attribute.
         has_files: it has more than the sockets and lock files of a running program. `has_entries` counts those too.
-        mount_points: the paths at and above it on which a filesystem is mounted, innermost first.
+        mount_points: the paths at and above it on which a filesystem is mounted, innermost first. The pool's
+            own mounts come and go with their data, so they aren't among them.
+        is_stub: its data is in a pool that isn't mounted.
         root_inode: for a volume, that of the directory of all volumes.
         open_inode: of a marked directory that a container has mounted instead of this one.
         last_write: the newest in a sample of its files.
@@ -93,6 +95,7 @@ class Directory(Struct):
     has_entries: bool = False
     modified_at_ns: int = 0
     mount_points: tuple[str, ...] = ()
+    is_stub: bool = False
     root_inode: int = 0
     open_inode: int = 0
     last_write: Write = Write()

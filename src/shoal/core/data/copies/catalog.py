@@ -18,6 +18,7 @@ from typing import NamedTuple
 from shoal.core.data.copies.care import Care, care_for
 from shoal.core.data.copies.generations import accepted, with_stamp
 from shoal.core.data.copies.provisional import may_have, remaining_bindings
+from shoal.core.services.data_sources import has_source
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
@@ -82,6 +83,12 @@ class Catalog:
         """Whether its volume or its node has been removed."""
         node = self._view.node(binding.node_id)
         return node is None or not (binding.is_provisional or may_have(node, binding.source))
+
+    def is_given_up(self, binding: Binding) -> bool:
+        """Whether its data is lost, and its service goes on without mounting it."""
+        service = self._view.service_named(binding.service_name)
+        is_dropped = service is not None and not has_source(service, binding.slot, binding.source)
+        return is_dropped and self.copy_of(binding).state == CopyState.LOST
 
     def firm_bindings(self, *sources: str) -> list[Binding]:
         """Return the firm bindings of all slots, oldest first."""

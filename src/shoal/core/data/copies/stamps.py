@@ -56,7 +56,7 @@ def with_present_damage(local: LocalStamp, found: Directory, daemon_id: str, is_
     if written_inode == found.inode and not found.open_inode:
         written_inode = 0
     damage = _damage(local, found, daemon_id, is_in_use)
-    if damage and not set(local.directory.mount_points) <= set(found.mount_points):
+    if damage and (found.is_stub or not set(local.directory.mount_points) <= set(found.mount_points)):
         damage = Damage.UNMOUNTED
     elif written_inode and found.inode:
         damage = Damage.DETACHED
