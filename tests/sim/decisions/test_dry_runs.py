@@ -75,3 +75,24 @@ def test_an_address_that_goes_is_named_and_needs_no_consent(swarm):
     for line in ("service scale web=0", "service rm web"):
         assert "Removes https://shop.example." in dry_run(swarm, line)
     swarm.shoal("service rm web")
+
+
+@pytest.mark.parametrize(
+    ("before", "line", "warning"),
+    [
+        ((), "service scale --detach db=2", "for a database, keep one replica"),
+        (("service scale db=0",), "service rollback --detach db", "the rollback undoes only its last change"),
+        (("service update --mount-rm /data db",), "service rollback --detach --to 1 db", "returns to volume data"),
+    ],
+)
+def test_a_dry_run_has_the_warnings_of_its_command(swarm, before, line, warning):
+    swarm.database()
+    for each in before:
+        swarm.shoal(each)
+        swarm.pass_seconds(30)
+    assert warning in dry_run(swarm, line)
+    assert warning in swarm.shoal(line)
+
+
+def test_the_removal_of_no_stack_says_so(swarm):
+    assert "Nothing found in stack: shpo" in dry_run(swarm, "stack rm shpo")

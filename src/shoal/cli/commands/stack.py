@@ -113,7 +113,7 @@ def remove(names: tuple[str, ...], volumes: bool | None, force: bool | None, **g
     found = {kind: dict(sorted(pair for each in stacks.values() for pair in each[kind].items())) for kind in KINDS}
     ids = {kind: [id_of(kind, item) for item in found[kind].values()] for kind in KINDS}
     if given["dry_run"]:
-        _refuse_dry_run_of_volumes(volumes)
+        _check_dry_run(stacks, volumes)
         print_removal(client, ids, found, accepts_losses=bool(given["accept_losses"]))
         return
     check_removal(client, ids, accepts_losses=bool(given["accept_losses"]))
@@ -157,9 +157,12 @@ def remove(names: tuple[str, ...], volumes: bool | None, force: bool | None, **g
     fail_with(errors)
 
 
-def _refuse_dry_run_of_volumes(volumes: bool | None) -> None:
+def _check_dry_run(stacks: dict[str, dict[str, Any]], volumes: bool | None) -> None:
     if volumes:
         raise InvalidArgument("--dry-run can't be used with --volumes, which lists the volumes and asks")
+    for name, own in stacks.items():
+        if not any(own.values()):
+            click.echo(f"Nothing found in stack: {name}", err=True)
 
 
 def _own_stack(*, is_confirmed: bool) -> str:

@@ -14,21 +14,15 @@ import structlog
 from shoal.core.data.backups.checks import check_swarm_backups
 from shoal.core.data.volumes.only_copies import loss_by_removal
 from shoal.core.data.volumes.relative_folders import plan_folder_record
-from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.shared.default_protection import with_default_protection
 from shoal.core.data.volumes.shared.lost_writers import obstacle_to_removal
 from shoal.core.data.volumes.unreported_storage import plan_volumes_of_removed_node
 from shoal.core.data.volumes.writers import as_deployed
-from shoal.core.deployments.folder_versions import shared_folder_warnings
-from shoal.core.deployments.manual_changes import as_changed_by_hand
-from shoal.core.deployments.rollback_reach import further_rollback_warnings
 from shoal.core.migrate.adoption import plan_adoption
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.networks.encryption import check_setting
 from shoal.core.networks.keys import order_rotation
 from shoal.core.one_off import next_release_spec, one_off_spec, origin_in_stack
-from shoal.core.routes.guards_by_hand import check_keeps_guards
-from shoal.core.scaling.specs import scaling_warnings
 from shoal.core.services.names import RANDOM_BYTES_NEEDED, make_service_name
 from shoal.core.validation.node import prepare_node
 from shoal.core.validation.service import prepare_service
@@ -39,20 +33,13 @@ from shoal.lib.ids import Ids
 from shoal.manager.control.networks import NetworkControl
 from shoal.manager.control.notify_checks import check_notify_labels
 from shoal.manager.control.payloads import PayloadControl
-from shoal.manager.control.renewals import is_deployment, kept_image_warnings
-from shoal.manager.control.service_images import auth_to_keep, check_has_image, has_same_image
+from shoal.manager.control.service_changes import requested_return, requested_update
+from shoal.manager.control.service_images import auth_to_keep, check_has_image
 from shoal.manager.control.service_payloads import with_payload_ids
 from shoal.manager.control.service_plans import (
-    ROLLBACK_PREVIOUS,
     ServiceUpdate,
-    evidence_about,
     new_service,
     promotion_of,
-    rolled_back_to,
-    updated_service,
-    warnings_of_harm,
-    warnings_of_rollback,
-    warnings_of_update,
 )
 from shoal.manager.control.traefik_switch import switch_traefik_labels
 from shoal.manager.group.root_change import Signer
@@ -66,7 +53,6 @@ from shoal.model.node_port import JoinTokens
 from shoal.model.objects import Cluster, ManagerStatus, Network, Node, RootCA, Service
 from shoal.model.requests import RunRequest, StackRunRequest
 from shoal.model.specs import ClusterSpec, NodeSpec, ServiceSpec
-from shoal.model.stacks.effects import Evidence
 from shoal.model.states import NodeState, Role
 from shoal.store.store import Planned, Store
 from shoal.store.view import View
@@ -227,26 +213,7 @@ class Control:
         """
 
         def change(view: View, service: Service) -> tuple[Service, list[str]]:
-            changed = updated_service(view, service, update, self._clock.now_ns())
-            changed = as_deployed(view, changed, update.deployment_id)
-            if not update.is_run:
-                changed = as_changed_by_hand(view, service, changed, self._clock.now_ns())
-            if update.rollback == ROLLBACK_PREVIOUS:
-                warnings = warnings_of_rollback(service, changed) + warnings_of_harm(
-                    view, service, changed, Evidence.WAY_BACK
-                )
-                warnings += further_rollback_warnings(view, service, changed.spec)
-                return changed, warnings + shared_folder_warnings(view, service.spec, changed.spec)
-            if not has_same_image(service.spec, changed.spec):
-                check_has_image(view, changed.spec)
-            warnings = warnings_of_update(view, service, changed)
-            is_from_file = is_deployment(update.spec, update.is_run)
-            if is_from_file:
-                check_keeps_guards(service.spec, changed.spec)
-            warnings += kept_image_warnings(view, service, changed, is_from_file=is_from_file)
-            if not update.is_run:
-                warnings += warnings_of_harm(view, service, changed, *evidence_about(update.spec))
-            return changed, warnings + scaling_warnings(update.spec, service, changed)
+            return requested_update(view, service, update, self._clock.now_ns())
 
         service_id, warnings = await self._write_spec(reference, update.version, change, actor)
         _log.info("service updated", service_id=service_id, rollback=update.rollback, actor=actor)
@@ -272,7 +239,6 @@ class Control:
         def plan(view: View) -> Planned[tuple[str, list[str]]]:
             service = find_service(view, reference)
             changed, warnings = change(view, service)
-            warnings = [*warnings, *returning_data(view, changed, self._clock.now_ns())]
             revision = view.revision(service.id, service.spec_version)
             written_at = revision.meta.version if revision else service.meta.version
             if not written_at <= seen_version <= service.meta.version:
@@ -292,10 +258,7 @@ class Control:
         """
 
         def change(view: View, service: Service) -> tuple[Service, list[str]]:
-            changed = rolled_back_to(view, service, spec_version, self._clock.now_ns())
-            changed = as_changed_by_hand(view, service, changed, self._clock.now_ns())
-            warnings = warnings_of_harm(view, service, changed, Evidence.WAY_BACK)
-            return changed, warnings + shared_folder_warnings(view, service.spec, changed.spec)
+            return requested_return(view, service, spec_version, self._clock.now_ns())
 
         _, warnings = await self._write_spec(reference, version, change, actor)
         _log.info("service rolled back", service=reference, to=spec_version, actor=actor)

@@ -5,7 +5,10 @@ from __future__ import annotations
 import msgspec
 
 from shoal.cli.deployments.effects.consent import Consent
+from shoal.cli.services.sending import print_warnings
 from shoal.client.connection import Client, UnknownRequest
+from shoal.core.effects.harm import harmful
+from shoal.core.effects.wording import warning_text
 from shoal.model.stacks.effects import Effect
 
 
@@ -29,4 +32,6 @@ def print_rollback(client: Client, service: str, revision: int | None, *, accept
     forecast = client.get(f"/shoal/services/{service}/rollback", {"to": revision})
     print_forecast(client, forecast)
     losses = msgspec.convert(forecast.get("Losses", ()), list[Effect])
+    told_below = set(map(warning_text, harmful(losses)))
+    print_warnings({"Warnings": [each for each in forecast["Warnings"] if each not in told_below]})
     Consent(is_given=accepts_losses, is_dry_run=True).obtain(losses, "", "nothing would be rolled back")

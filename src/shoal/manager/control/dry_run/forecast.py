@@ -8,7 +8,6 @@ from functools import partial
 from shoal.core.dry_runs.addresses import lost_addresses
 from shoal.core.dry_runs.files import file_effects
 from shoal.core.effects.release import Release
-from shoal.core.effects.wording import warning_text
 from shoal.core.orchestrate import global_, replicated
 from shoal.core.orchestrate.rollout_requests import present_tasks
 from shoal.core.orchestrate.slots import is_dirty
@@ -17,18 +16,15 @@ from shoal.core.services.defaults import is_job, is_replicated
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import CANARY
 from shoal.manager.control.dry_run.stage import Stage
+from shoal.manager.control.service_changes import requested_return, requested_update
 from shoal.manager.control.service_payloads import uses_of, versions_of, with_payload_ids
 from shoal.manager.control.service_plans import (
     ROLLBACK_PREVIOUS,
     ServiceUpdate,
-    evidence_about,
     losses_of_change,
     new_service,
-    rolled_back_to,
-    updated_service,
-    warnings_of_harm,
-    warnings_of_update,
 )
+from shoal.manager.control.spec_warnings import spec_warnings
 from shoal.model.actions import Create, PatchTask, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.deployments import Remark
@@ -75,10 +71,9 @@ def forecast_services(
                 stage.apply([Create(object=new_service(stage.view, f"service {spec.name}", spec, "", now_ns))])
                 continue
             update = ServiceUpdate(version=service.meta.version, spec=spec)
-            changed = updated_service(stage.view, service, update, now_ns)
-            warnings = warnings_of_update(stage.view, service, changed)
-            warnings += warnings_of_harm(stage.view, service, changed, *evidence_about(spec))
+            changed, warnings = requested_update(stage.view, service, update, now_ns)
             stage.apply([Replace(object=changed)])
+            warnings = spec_warnings(stage.view, spec) + warnings
             forecast = forecast_of(stage.view, service, changed, now_ns, tuple(warnings))
             forecasts.append(_with_effects(stage.view, changed, forecast))
     return forecasts, stage.refusals
@@ -89,12 +84,13 @@ def forecast_rollback(view: View, service: Service, spec_version: int | None, no
     stage = Stage(view, now_ns)
     if spec_version is None:
         update = ServiceUpdate(version=service.meta.version, spec=service.spec, rollback=ROLLBACK_PREVIOUS)
-        changed = updated_service(stage.view, service, update, now_ns)
+        changed, warnings = requested_update(stage.view, service, update, now_ns)
     else:
-        changed = rolled_back_to(stage.view, service, spec_version, now_ns)
+        changed, warnings = requested_return(stage.view, service, spec_version, now_ns)
     stage.apply([Replace(object=changed)])
     losses = tuple(losses_of_change(view, service, changed, Evidence.WAY_BACK))
-    forecast = forecast_of(stage.view, service, changed, now_ns, tuple(map(warning_text, losses)))
+    warnings = spec_warnings(stage.view, changed.spec) + warnings
+    forecast = forecast_of(stage.view, service, changed, now_ns, tuple(warnings))
     return replace(_with_effects(stage.view, changed, forecast), losses=losses)
 
 
