@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
 import secrets
 import shlex
@@ -24,7 +25,7 @@ from shoal.dashboard.security import SECURITY_HEADERS, cookie_name, is_same, ref
 from shoal.dashboard.swarm_feed import SwarmFeed
 from shoal.dashboard.tab import serve_tab
 from shoal.dashboard.usage import service_usage
-from shoal.errors import Forbidden, InvalidArgument, ShoalError
+from shoal.errors import Conflict, Forbidden, InvalidArgument, ShoalError
 from shoal.lib.json_types import Json
 from shoal.model.base import Struct
 
@@ -219,10 +220,21 @@ class Dashboard:
         return action, values, fill(action, values)
 
     async def _plan(self, request: web.Request) -> web.Response:
-        action, _, words = await self._read_action(request)
+        action, values, words = await self._read_action(request)
         if not action.asks:
             raise InvalidArgument(f"action {request.match_info['action']} has no dry run")
-        return web.json_response(await self._dry_run(action, words))
+        basis = await self._basis(values)
+        return web.json_response(await self._dry_run(action, words) | {"basis": basis})
+
+    async def _basis(self, values: Mapping[str, str]) -> str:
+        """Return a digest of the service that a question is about, if any. Raises ShoalError.
+
+        The dry run's text can't stand for it: a rollback and its reverse may read the same.
+        """
+        if "service" not in values:
+            return ""
+        found = await self.feed.ask(lambda client: client.get(f"/services/{quote(values['service'], safe='')}"))
+        return hashlib.sha256(json.dumps([found["ID"], found["Spec"]], sort_keys=True).encode()).hexdigest()
 
     async def _dry_run(self, action: Action, words: Sequence[str]) -> Json:
         """Return what a command says that it would do. With the flag, it warns of each loss instead of refusing."""
@@ -234,6 +246,8 @@ class Dashboard:
     async def _command(self, request: web.Request) -> web.Response:
         action, values, words = await self._read_action(request)
         program = action.program
+        if values.get("basis") and values["basis"] != await self._basis(values):
+            raise Conflict(f"{values['service']} has changed since the question, so nothing was run: ask again")
         # the command refuses any other losses than those that the page has shown
         if values.get("accepted") and values["accepted"] == "\n".join((await self._dry_run(action, words))["losses"]):
             program, words = "shoal", [*words, ACCEPT_FLAG]

@@ -124,6 +124,19 @@ def test_the_fate_of_an_anonymous_volume(
     wait_for(lambda: len(files()) == replicas * ("Would keep the files" in asked), "the question was right")
 
 
+def test_an_answer_does_not_count_for_a_service_that_has_changed_since(lab: Lab, page: Page) -> None:
+    m1 = lab.node("m1")
+    words = ("--name", "twice", "--update-monitor", "1s", "--env", "RELEASE=good", "busybox", "sleep", "999")
+    m1.shoal("service", "create", *QUICK[1:], *words)
+    m1.shoal("service", "update", "--env-add", "RELEASE=bad", "twice")
+    open_service(lab, page, "twice")
+    page.ask("rollback")
+    m1.shoal("service", "rollback", "twice")
+    page.click("dialog .primary")
+    page.find(".outcome.failed", "twice has changed since the question")
+    assert get(m1, "/services/twice")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] == ["RELEASE=good"]
+
+
 def test_a_slow_drain_and_one_that_stops_a_database(lab: Lab, page: Page) -> None:
     home, other = database(lab, "slow", *SLOW_TO_STOP)
     page.open(f"node/{node_id(lab.node(home))}")

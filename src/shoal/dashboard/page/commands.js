@@ -33,7 +33,7 @@ export function changeList(changes) {
   return make("ul", { class: "changes" }, changes.map((change) => make("li", {}, change.replace(" -> ", " → "))));
 }
 
-// Returns the losses that the person has seen and accepted, or null for a no.
+// Returns the fields that tell the server what the person has seen and accepted, or null for a no.
 async function ask(action, label, values) {
   const { isDestructive } = swarm.actions[action];
   const dialog = document.getElementById("question");
@@ -45,10 +45,11 @@ async function ask(action, label, values) {
     copyable(commandText(action, values)),
     make("menu", {}, make("button", { value: "", autofocus: true }, text("cancel")),
       make("button", { value: "yes", class: isDestructive ? "primary danger" : "primary", disabled: !mayRun }, text("run")))));
-  let losses = [];
+  let seen = {};
   show(note(text("planning")), false);
   fetchJson(`/plans/${action}`, values).catch((error) => ({ lines: [error.message], losses: [], failed: true })).then((plan) => {
-    losses = plan.losses;
+    const { losses, basis = "" } = plan;
+    seen = { accepted: losses.join("\n"), basis };
     const item = (line) => make("li", { class: losses.includes(line) ? "refusal" : null }, withCode(line.replace(" -> ", " → ")));
     // the command itself has the last word: an earlier manager only lacks the dry run
     show([plan.failed && make("p", { class: "refusal" }, text("planRefused")), make("ul", { class: "effects" }, plan.lines.map(item))], true);
@@ -56,7 +57,7 @@ async function ask(action, label, values) {
   dialog.returnValue = "";
   dialog.showModal();
   await new Promise((resolve) => { dialog.addEventListener("close", resolve, { once: true }); });
-  return dialog.returnValue === "yes" ? losses : null;
+  return dialog.returnValue === "yes" ? seen : null;
 }
 
 function drawOutcomes() {
@@ -74,12 +75,12 @@ function dismiss(outcome) {
 }
 
 async function run(action, label, values) {
-  const losses = swarm.actions[action].asks ? await ask(action, label, values) : [];
-  if (losses === null) return;
+  const seen = swarm.actions[action].asks ? await ask(action, label, values) : {};
+  if (seen === null) return;
   const outcome = { key: performance.now(), command: commandText(action, values), state: "running" };
   outcomes = [...outcomes, outcome].slice(-OUTCOMES_SHOWN);
   drawOutcomes();
-  const done = await fetchJson(`/commands/${action}`, { ...values, accepted: losses.join("\n") })
+  const done = await fetchJson(`/commands/${action}`, { ...values, ...seen })
     .catch((error) => ({ output: error.message, failed: true }));
   Object.assign(outcome, { output: done.output, state: done.failed ? "failed" : swarm.actions[action].onlyStarts ? "started" : "done" });
   // a failure is shown even if others have taken its place
