@@ -470,6 +470,22 @@ def test_a_restore_shows_its_progress(page: Page, answers: dict[str, Any], tmp_p
     page.driver.save_screenshot(str(tmp_path / "restore.png"))
 
 
+def test_a_node_is_not_drained_while_data_is_copied_from_it(page: Page, answers: dict[str, Any]) -> None:
+    move = {"ID": "m", "Volumes": ["data"], "Source": "n3", "Target": "n1", "Snapshots": {}, "Phase": "finishing"}
+    move |= {"StartedAt": ago(5), "Warnings": [], "Progress": {}}
+    nodes = answers["/nodes"]
+    answers["/shoal/moves"] = [move]
+    answers["/nodes"] = [*nodes, node("n3") | {"Spec": {"Role": "worker", "Availability": "drain"}}]
+    try:
+        show(page, "nodes")
+        assert "draining" in page.find("tr", "n3").text
+        answers["/shoal/moves"] = [move | {"Phase": "done"}]
+        page.find("tr", "drained")
+    finally:
+        answers["/nodes"] = nodes
+    page.wait(lambda: "n3" not in page.find("main").text, "the node has gone")
+
+
 def test_on_a_phone_a_long_label_stays_beside_its_value(page: Page, answers: dict[str, Any], tmp_path) -> None:
     label_width = "return parseFloat(getComputedStyle(arguments[0], '::before').width)"
     answers["/shoal/nodes/links"] = [{"Nodes": ["n1", "n2"], "NodeIDs": [], "State": "good", "Blips": 7}]

@@ -1,8 +1,9 @@
 // How tasks, services and nodes are doing. Only what has failed gets the tone `bad`.
 
 import { byName } from "./formats.js";
+import { isUnderWay, loadMoves } from "./operations.js";
 import { badge } from "./parts.js";
-import { loadAlerts, swarm, tasksOf } from "./swarm.js";
+import { hasRole, loadAlerts, swarm, tasksOf } from "./swarm.js";
 import { text, word } from "./texts.js";
 
 export const hasFailed = (task) => task.state === "failed" || task.state === "rejected";
@@ -76,10 +77,17 @@ export function serviceBadge(id) {
   return badge(tone, word(state));
 }
 
+// The last changes of a volume are copied after its tasks have stopped.
+function sendsData(node) {
+  if (!hasRole("admin")) return false;
+  const { data, error } = loadMoves();
+  return data ? data.some((move) => isUnderWay(move) && move.Source === node.name) : !error;
+}
+
 export function nodeBadge(id) {
   const node = swarm.nodes[id];
   if (node.state !== "ready") return badge(node.state === "down" && node.availability !== "drain" ? "bad" : "quiet", word(node.state));
-  if (node.availability === "drain" && presentTasks("node", id).length) return badge("busy", word("draining"));
+  if (node.availability === "drain" && (presentTasks("node", id).length || sendsData(node))) return badge("busy", word("draining"));
   return node.availability === "active" ? badge("good", word("ready")) : badge("quiet", word(node.availability));
 }
 
