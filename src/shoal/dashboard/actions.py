@@ -73,6 +73,10 @@ ACTIONS: dict[str, Action] = {
     "restore": _started(
         "volume", "restore", "--detach", "--node={node}", "--snapshot={snapshot}", "{volume}", is_destructive=True
     ),
+    # only the node whose pool has the snapshot can take it
+    "restore-from-pool": _started(
+        "volume", "restore", "--detach", "--snapshot={snapshot}", "{volume}", is_destructive=True
+    ),
     "renew": Action(words=("route", "renew", "{host}"), program="shoal", only_starts=True),
     "accept": Action(words=("finding", "accept", "{kind}", "{subject}"), program="shoal"),
 }

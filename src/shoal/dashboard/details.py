@@ -1,11 +1,11 @@
-"""Details of one service, loaded when a user opens it. All functions block."""
+"""Details of one service or volume, loaded when a user opens it. All functions block."""
 
 from __future__ import annotations
 
 import json
 from http import HTTPStatus
 
-from shoal.client.connection import Client, RemoteError
+from shoal.client.connection import WARNING_HEADER, Client, RemoteError
 from shoal.compose.wording import changes, settings_of, shown_text, unwritten_changes, with_network_names
 from shoal.dashboard.swarm_state import task_row
 from shoal.lib.json_types import Json, ReadOnlyJson
@@ -57,3 +57,9 @@ def service_tasks(client: Client, service_id: str) -> list[Json]:
         for task in tasks
     ]
     return sorted(found, key=lambda each: -each["row"][5])
+
+
+def volume_snapshots(client: Client, volume: str) -> Json:
+    """`warning`: why the list lacks some, such as those of a repository that can't be opened."""
+    with client.stream("GET", "/shoal/snapshots", {"volume": volume}) as response:
+        return {"snapshots": json.loads(response.read()), "warning": response.header(WARNING_HEADER)}

@@ -19,7 +19,7 @@ from aiohttp import web
 
 from shoal.client.connection import Client, RemoteError, UnknownRequest
 from shoal.dashboard.actions import ACTIONS, COMMAND_SECONDS, LAB_ACTIONS, Action, fill
-from shoal.dashboard.details import service_details, service_tasks
+from shoal.dashboard.details import service_details, service_tasks, volume_snapshots
 from shoal.dashboard.log_stream import LogChoice, last_lines
 from shoal.dashboard.security import SECURITY_HEADERS, cookie_name, is_same, refusal
 from shoal.dashboard.swarm_feed import SwarmFeed
@@ -46,7 +46,6 @@ PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "drain": ("/shoal/nodes/{name}/drain", ()),
     "deployments": ("/shoal/stacks/{name}/deployments", ()),
     "backups": ("/shoal/backups", ()),
-    "snapshots": ("/shoal/snapshots", ("volume",)),
     "links": ("/shoal/nodes/links", ("node",)),
     "usage": ("/shoal/nodes/usage", ("node", "past", "hours")),
 }
@@ -92,6 +91,7 @@ class Dashboard:
                 web.get("/page/{name}", self._asset),
                 web.get("/data/swarm", self._swarm),
                 web.get("/data/stream", self._stream),
+                web.get("/data/snapshots", self._snapshots),
                 web.get("/data/{name}", self._passed_on),
                 web.get(_SERVICE, self._service),
                 web.get(f"{_SERVICE}/tasks", self._tasks),
@@ -173,6 +173,9 @@ class Dashboard:
         path = path.format(name=quote(request.query.get("name", ""), safe=""))
         query = {name: tuple(request.query.getall(name)) for name in names if name in request.query}
         return await self._respond(lambda client: client.get(path, query))
+
+    async def _snapshots(self, request: web.Request) -> web.Response:
+        return await self._respond(lambda client: volume_snapshots(client, request.query.get("volume", "")))
 
     async def _service(self, request: web.Request) -> web.Response:
         service_id, hides_values = request.match_info["id"], "values" not in request.query

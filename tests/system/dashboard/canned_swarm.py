@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
+from shoal.client.connection import WARNING_HEADER
 from shoal.lib.units import format_time
 
 
@@ -69,6 +70,8 @@ def canned_swarm(path: Path, answers: dict[str, Any]) -> Iterator[str]:
             body = b"" if is_stream else json.dumps({"message": "page not found"} if found is None else found).encode()
             self.send_response(404 if found is None and not is_stream else 200)
             self.send_header("Content-Type", "application/json")
+            if warning := answers.get(f"warning of {name}"):
+                self.send_header(WARNING_HEADER, warning)
             if name != "/events":
                 self.send_header("Content-Length", str(len(body)))
             self.end_headers()

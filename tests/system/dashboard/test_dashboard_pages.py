@@ -470,6 +470,27 @@ def test_a_restore_shows_its_progress(page: Page, answers: dict[str, Any], tmp_p
     page.driver.save_screenshot(str(tmp_path / "restore.png"))
 
 
+def test_what_is_in_a_pool_does_not_pass_for_a_backup(
+    page: Page, answers: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    copy = {"Stack": "shop", "NodeID": "n1", "Node": "n1", "Standby": "n2", "Volumes": ["data"], "AgeSeconds": 3}
+    monkeypatch.setitem(answers, "/shoal/standby", {"Copies": [copy]})
+    monkeypatch.setitem(answers, "warning of /shoal/snapshots", "only the snapshots in pools are listed: no answer")
+    answers["/shoal/snapshots"] = [
+        {"ID": letter * 32, "Time": ago(60), "Kind": "files", "Pool": pool}
+        for letter, pool in (("a", "before deployment 2, on n1"), ("b", "standby copy, on n2"))
+    ]
+    assert "only the snapshots in pools are listed" in show(page, "volume/data")
+    (row,) = page.texts(".snapshots tbody tr")
+    assert "before deployment 2, on n1" in row
+    assert "volume restore --detach --snapshot=aaaaaaaa data" in page.ask("restore-from-pool")
+    page.click("dialog button", "Cancel")
+
+    # its node was removed, so the copy is all that is left
+    answers["/shoal/standby"] = {"Copies": []}
+    page.find(".snapshots tr", "standby copy, on n2")
+
+
 def test_a_node_is_not_drained_while_data_is_copied_from_it(page: Page, answers: dict[str, Any]) -> None:
     move = {"ID": "m", "Volumes": ["data"], "Source": "n3", "Target": "n1", "Snapshots": {}, "Phase": "finishing"}
     move |= {"StartedAt": ago(5), "Warnings": [], "Progress": {}}

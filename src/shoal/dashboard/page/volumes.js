@@ -7,8 +7,8 @@ import { filterField, matches } from "./filter.js";
 import { bytes, dateTime } from "./formats.js";
 import { load } from "./loading.js";
 import { isUnderWay, loadMoves, operations } from "./operations.js";
-import { badge, facts, heading, link, loaded, mainLink, moment, note, section, separated, table } from "./parts.js";
-import { standbySection } from "./standby.js";
+import { badge, facts, heading, link, loaded, mainLink, moment, note, section, separated, table, withCode } from "./parts.js";
+import { standbyCopies, standbySection } from "./standby.js";
 import { idOf, loadHistory, swarm } from "./swarm.js";
 import { text, word } from "./texts.js";
 import { timeline } from "./timeline.js";
@@ -96,14 +96,21 @@ function moveForms(name, targets) {
   return sources.map(([source, names]) => names.length > 0 && actionForm("move", label(source), { volume: name, source }, nodeChoice(text("moveTarget"), names)));
 }
 
-// `nodes`: those that could take it
-function snapshotTable(name, snapshots, nodes) {
-  const restore = (snapshot) => nodes.length > 0
-    && actionForm("restore", text("restore"), { volume: name, snapshot: snapshot.ID.slice(0, 8) }, nodeChoice(text("restoreTarget"), nodes));
-  return snapshots.length ? [
-    table([text("time"), text("snapshot"), text("kind"), ""], snapshots.slice(-SNAPSHOTS_SHOWN).reverse().map((snapshot) => [
-      snapshot.ID, moment(snapshot.Time), make("code", {}, snapshot.ID.slice(0, 8)),
-      snapshot.OtherSwarm ? text("otherSwarm", { kind: word(snapshot.Kind) }) : word(snapshot.Kind), restore(snapshot)])),
+// `nodes`: those that could take a backup
+function snapshotTable(name, { snapshots: all, warning }, nodes) {
+  // a standby copy that is kept up is no backup, and gets another id every few seconds
+  const isCopied = standbyCopies((copy) => copy.Volumes.includes(name)).length > 0;
+  const snapshots = all.filter((snapshot) => !(isCopied && snapshot.Pool?.startsWith("standby copy")));
+  const restore = ({ ID, Pool }) => {
+    const values = { volume: name, snapshot: ID.slice(0, 8) };
+    if (Pool) return actionForm("restore-from-pool", text("restore"), values);
+    return nodes.length > 0 && actionForm("restore", text("restore"), values, nodeChoice(text("restoreTarget"), nodes));
+  };
+  const kind = ({ Kind, Pool, OtherSwarm }) => Pool || (OtherSwarm ? text("otherSwarm", { kind: word(Kind) }) : word(Kind));
+  return snapshots.length || warning ? [
+    warning && make("p", { class: "refusal" }, withCode(warning)),
+    snapshots.length > 0 && table([text("time"), text("snapshot"), text("kind"), ""], snapshots.slice(-SNAPSHOTS_SHOWN).reverse().map((snapshot) => [
+      snapshot.ID, moment(snapshot.Time), make("code", {}, snapshot.ID.slice(0, 8)), kind(snapshot), restore(snapshot)])),
     snapshots.length > SNAPSHOTS_SHOWN && note(text("andMore", { n: snapshots.length - SNAPSHOTS_SHOWN })),
   ] : note(text("noneYet"));
 }
@@ -122,7 +129,7 @@ function volumeContent(name, copies) {
   const isReachable = current.some((copy) => swarm.nodes[copy.NodeID]?.state === "ready");
   // snapshots outlast their service, and those of a volume that is lost are needed most
   const snapshots = load(`/data/snapshots?volume=${encodeURIComponent(name)}`, 300, lastChange());
-  const isKnown = copies.length > 0 || snapshots.data?.length > 0;
+  const isKnown = copies.length > 0 || snapshots.data?.snapshots.length > 0;
   if (!isKnown) return loaded(snapshots.error ? { data: [] } : snapshots, () => [note(text("noSuchVolume")), snapshots.error && note(snapshots.error.message)]);
   return [
     actionBar(moveForms(name, targets), states.length > 0 && isReachable && !isBusy && actionForm("back-up", text("backUp"), { volume: name })),
