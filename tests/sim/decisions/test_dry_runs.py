@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.dry_runs.nodes import drain_lines
 from shoal.dashboard.actions import ACTIONS, fill
 from shoal.model.objects import Node, Service
+from shoal.model.specs import Placement
 from shoal.model.volumes.moves import MOVES
 from tests.sim.remedies.test_waits import other_worker
+from tests.sim.standby.swarm import StandbySwarm
+from tests.unit.volumes.swarm import spec_of
 
 
 def asked_for(swarm):
@@ -96,3 +100,10 @@ def test_a_dry_run_has_the_warnings_of_its_command(swarm, before, line, warning)
 
 def test_the_removal_of_no_stack_says_so(swarm):
     assert "Nothing found in stack: shpo" in dry_run(swarm, "stack rm shpo")
+
+
+def test_a_drain_waits_for_no_failover():
+    swarm = StandbySwarm(spec_of(placement=Placement(constraints=("node.hostname==n1",))))
+    swarm.copy()
+    said = drain_lines(swarm.view, swarm.view.node(swarm.home), swarm.now_ns)
+    assert said == ["Would stop db.1, which then stays down: it waits for its data."]

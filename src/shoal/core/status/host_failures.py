@@ -65,8 +65,9 @@ def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
         spare = _SpareCapacity(view, infos, node, now_ns)
         tasks = {task.service_id: task for task in view.tasks_of_node(node.id) if task.is_wanted}
         stops, single_copies = {}, images_only_on(view, node)
+        copied = [source for standby in standbys_of(view, node.id) for source in standby.sources]
         for service in filter(None, map(view.service, sorted(tasks))):
-            reason = _reason_to_stop(view, service, tasks[service.id], costs_majority, spare)
+            reason = _reason_to_stop(view, service, tasks[service.id], costs_majority, spare, copied)
             if not reason and not is_job(service.spec) and (missing := single_copies.get(service.spec.name)):
                 reason = "no other node has its image" + ", unless its registry delivers it" * missing.is_pulled
             if reason:
@@ -91,7 +92,8 @@ def reasons_to_stop(view: SwarmView, node: Node, now_ns: int) -> dict[str, str]:
     spare = _SpareCapacity(view, survey(filter(takes_tasks, view.nodes()), view, now_ns), node, now_ns)
     tasks = {task.service_id: task for task in view.tasks_of_node(node.id) if task.is_wanted}
     services = filter(None, map(view.service, sorted(tasks)))
-    reasons = {each.spec.name: _reason_to_stop(view, each, tasks[each.id], False, spare) for each in services}
+    # a node that is up is not failed over
+    reasons = {each.spec.name: _reason_to_stop(view, each, tasks[each.id], False, spare, []) for each in services}
     return {name: reason for name, reason in reasons.items() if reason}
 
 
@@ -128,7 +130,9 @@ def _members_elsewhere(view: SwarmView, service: Service, node_id: str) -> int:
     return sum(task.node_id != node_id for task in ready_members(view, service).values())
 
 
-def _reason_to_stop(view: SwarmView, service: Service, task: Task, costs_majority: bool, spare: _SpareCapacity) -> str:
+def _reason_to_stop(
+    view: SwarmView, service: Service, task: Task, costs_majority: bool, spare: _SpareCapacity, copied: list[str]
+) -> str:
     """Return why a service would stay down without the node of this task; empty if it would go on or recover."""
     spec = service.spec
     if is_job(spec):
@@ -139,7 +143,6 @@ def _reason_to_stop(view: SwarmView, service: Service, task: Task, costs_majorit
         keeps_majority = 2 * _members_elsewhere(view, service, task.node_id) > wanted_replicas(service)
         return "" if keeps_majority else "it loses its majority"
     homes = Homes(view)
-    copied = [source for standby in standbys_of(view, task.node_id) for source in standby.sources]
     group = Companions(view, homes).group_of(service)
     # services that share a volume stay together, so if one waits, all do
     for companion in group or [service]:
