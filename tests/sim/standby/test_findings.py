@@ -5,6 +5,8 @@ from __future__ import annotations
 from shoal.core.standby.findings import protection_of
 from shoal.lib.units import SECOND_NS
 from shoal.model.specs import Placement
+from shoal.model.states import NodeCause, NodeState
+from shoal.model.volumes.standby import POOL_LEASES, PoolLease
 from tests.doubles.releasing import container
 from tests.sim.standby.swarm import StandbySwarm
 from tests.unit.volumes.swarm import spec_of
@@ -39,6 +41,15 @@ def test_a_late_copy_counts_at_once_and_is_reported_after_a_minute():
     assert swarm.findings() == {}
     swarm.now_ns += 30 * SECOND_NS
     assert "it broke" in swarm.findings()["lagging-standby"]
+
+
+def test_a_host_that_has_shut_down_is_not_said_to_fail_over_by_itself():
+    swarm = StandbySwarm(spec_of())
+    swarm.copy()
+    swarm.apply(POOL_LEASES.put(swarm.view, swarm.home, PoolLease(duration_ns=60 * SECOND_NS)))
+    assert protection_of(swarm.view, "data", swarm.home, swarm.now_ns).is_automatic
+    swarm.set_state(swarm.home, NodeState.DOWN, NodeCause.STOPPED)
+    assert not protection_of(swarm.view, "data", swarm.home, swarm.now_ns).is_automatic
 
 
 def test_the_troubles_of_a_pool_are_reported():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from shoal.core.cluster.shutdown import has_said_goodbye
 from shoal.core.data.backups.inventory import DataItem, inventory
 from shoal.core.data.backups.redis import keeps_writes_in_memory
 from shoal.core.services.data_sources import is_part_of
@@ -45,7 +46,9 @@ def protection_of(view: SwarmView, source: str, node_id: str, now_ns: int) -> Pr
             parts = (part for part in parts_of(view, standby, now_ns) if is_part_of(source, part.sources))
             obstacle = next((part.hindrance for part in parts), "")
             lease = POOL_LEASES.get(view, node_id)
-            is_automatic = lease is not None and not lease.error and lost_ns <= OVERDUE_AGE_NS
+            node = view.node(node_id)
+            is_awaited = node is not None and has_said_goodbye(node)
+            is_automatic = lease is not None and not lease.error and not is_awaited and lost_ns <= OVERDUE_AGE_NS
             return Protection(name, lost_ns, obstacle, is_automatic)
     return None
 
