@@ -168,7 +168,7 @@ def test_a_person_accepts_only_the_losses_that_the_page_has_shown(lab: Lab, page
     assert "production loses the data of store" in page.ask("rollback")
     lab.node("m2").docker("service", "update", *QUICK, "--mount-add", "source=more,target=/more", "store")
     page.click("dialog button[value=yes]")
-    page.find(".outcome.failed", "nothing was rolled back")
+    page.find(".outcome.failed", "nothing was run")
     assert "/more" in page.ask("rollback")
     page.click("dialog button[value=yes]")
     page.wait(lambda: len(spec(lab, "store")["TaskTemplate"]["ContainerSpec"]["Mounts"]) == 1, "it is rolled back")
@@ -232,6 +232,7 @@ def test_logs_are_searched_on_their_nodes_and_a_part_says_so(lab: Lab, page: Pag
 
     lab.node("m2").docker("service", "scale", "--detach", "chatty=0")
     page.wait(lambda: not get(lab.node("m2"), "/tasks"), "its task is removed")
+    page.wait(lambda: not any("chatty.1" in each for each in page.texts("[name=task] option")), "the page knows")
     page.choose("[name=task]", "All tasks")
     page.fill("[name=search]", "Needle")
     page.wait(lambda: page.texts(".lines p span") == ["an early needle"], "the line of the removed task is found")

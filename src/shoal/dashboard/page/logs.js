@@ -126,6 +126,8 @@ export function logsPage(serviceId, taskId, tasks) {
   const seconds = (given) => (/^-?\d{1,15}$/.test(given) ? Number(given) : null);
   const option = (each) => make("option", { value: each.id, key: each.id, selected: each.id === task },
     [each.name, nodeName(each.node), word(each.state), dateTime(new Date(each.since))].join(" · "));
+  // without it, the list would read "All tasks" while the log is still that of one
+  const removed = Boolean(task) && !tasks.some((each) => each.id === task && each.node) && make("option", { value: task, key: task, selected: true }, task.slice(0, 12));
   const type = ({ target }) => {
     clearTimeout(typing);
     typing = setTimeout(() => target.isConnected && choose({ search: target.value }), TYPING_MS);
@@ -134,7 +136,7 @@ export function logsPage(serviceId, taskId, tasks) {
     heading([link("service", serviceId, swarm.services[serviceId].name), ` / ${text("logs")}`]),
     make("div", { class: "filters" },
       field(text("task"), make("select", { name: "task", onchange: ({ target }) => choose({ task: target.value }) },
-        make("option", { value: "" }, text("allTasks")), tasks.filter((each) => each.node).map(option))),
+        make("option", { value: "" }, text("allTasks")), tasks.filter((each) => each.node).map(option), removed)),
       timeFields(chosen()),
       field(text("searchLogs"), make("input", { type: "search", name: "search", value: search, oninput: type }))),
     logLines(serviceId, tasks, { task, search, since: seconds(since), until: seconds(until) }),
