@@ -213,6 +213,20 @@ def test_a_stack_that_starts_over_begins_in_the_pool_again(tmp_path: Path) -> No
         assert (task_id(m1), get(m1, "/shoal/status")["Alerts"]) == (first, [])
 
 
+def test_the_flags_leave_the_swarm_as_their_output_says() -> None:
+    with running_lab(1, 0) as lab:
+
+        def update(*flags: str) -> tuple[bool, bool]:
+            said = lab.node("m1").shoal("swarm", "update", *flags).stdout
+            return get(lab.node("m1"), "/shoal/standby")["IsOn"], "is then failed over" in said
+
+        assert update("--standby=false") == (False, False)
+        assert update("--standby-failover", "60s") == (True, True)
+        assert update("--standby=false") == (False, False)
+        assert update("--standby") == (True, True)
+        assert update("--standby-failover", "never") == (True, False)
+
+
 def create_db(manager: LabNode, *flags: str) -> None:
     flags += ("--mount", "src=data,dst=/data", "--update-monitor", "100ms", "--stop-grace-period", "0s")
     manager.shoal("service", "create", "--no-resolve-image", "--name", "shop_db", *flags, "busybox", "sleep", "9999")

@@ -303,9 +303,13 @@ def update(**given: Any) -> None:
         return
     client = connect()
     restarts = None
-    if given[STANDBY.key] is not None or given[STANDBY_FAILOVER.key] is not None:
+    is_about_standby = given[STANDBY.key] is not None or given[STANDBY_FAILOVER.key] is not None
+    if is_about_standby:
         from shoal.cli.volumes import standby
 
+        if given[STANDBY.key] is None and STANDBY_FAILOVER.of(SWARM.to_store(_change_spec({}, given)["Labels"])):
+            # this outweighs an earlier --standby=false, and the copies outlast a later --standby-failover never
+            given[STANDBY.key] = True
         restarts = standby.check_switch(client, _change_spec({}, given)["Labels"])
     query = {"rotateNetworkKeys": given["rotate_network_keys"] or None}
     found = client.change("/swarm", lambda spec: _change_spec(spec, given), query, always=True)
@@ -313,8 +317,8 @@ def update(**given: Any) -> None:
     click.echo("Swarm updated.")
     if restarts is not None:
         standby.print_switch(client, restarts)
-    if STANDBY_FAILOVER.of(SWARM.to_store(_change_spec({"Labels": {}}, given)["Labels"])):
-        standby.print_automatic_failover(given[STANDBY_FAILOVER.key])
+    if is_about_standby:
+        standby.print_automatic_failover(client.get("/swarm")["Spec"].get("Labels") or {})
     if given["autolock"] and not was_locked:
         _print_unlock_key(client)
     if given["traefik_labels"]:

@@ -14,7 +14,7 @@ from shoal.cli.node_lookup import resolve
 from shoal.cli.session import connect, fail_with
 from shoal.cli.volumes.progress import answers, follow_move
 from shoal.client.connection import Client
-from shoal.core.settings.swarm import SWARM, has_standby_copies
+from shoal.core.settings.swarm import STANDBY_FAILOVER, SWARM, has_standby_copies
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
 from shoal.model.stacks.effects import Effect
@@ -94,7 +94,11 @@ def print_switch(client: Client, restarts: list[list[str]]) -> None:
         click.echo(f"For that, these restart once: {', '.join(names)}")
 
 
-def print_automatic_failover(duration: str) -> None:
+def print_automatic_failover(labels: Mapping[str, str]) -> None:
+    """The setting may be an earlier one, which comes back with the copies."""
+    if not has_standby_copies(labels) or not STANDBY_FAILOVER.of(labels):
+        return
+    duration = labels[STANDBY_FAILOVER.label]
     click.echo(
         f"A node that reaches neither a leader nor its standby node for {duration} stops its services with data, "
         "and is then failed over.\nA dead host loses the writes of up to 15 seconds. One that is cut off, or whose "
