@@ -15,6 +15,7 @@ from shoal.recipes.postgres.records import time_text
 from tests.system.chaos.replicated import DEPLOY, prepare_shop
 from tests.system.chaos.stage import Setup, Stage, running_stage
 from tests.system.chaos.upgraded_project import UpgradedProject
+from tests.system.chaos.upgraded_uploads import UpgradedUploads
 from tests.system.chaos.witness.evidence import Evidence, Period, Request
 from tests.system.chaos.witness.visitor import AUTHORITY, read_news
 from tests.system.daemon import write_shoal_program
@@ -22,6 +23,7 @@ from tests.system.postgres.image import BUILT, needs_recipe_image, recipe_image
 from tests.system.postgres.site import PATIENCE_SECONDS, Site, running_storage
 from tests.system.postgres.test_renewal import STARTED
 from tests.system.releases import PREVIOUS, source_of, upgrade
+from tests.system.standby.copies import needs_btrfs
 from tests.system.test_upgrade import leader_of
 from tests.waiting import wait_for
 
@@ -150,6 +152,7 @@ def restore_earlier_backups(swarm: Swarm) -> None:
     swarm.do("shoal volume rehearse shop_postgres-1")
 
 
+@needs_btrfs
 @needs_recipe_image
 def test_no_row_is_lost_and_no_task_is_replaced(tmp_path: Path) -> None:
     with contextlib.ExitStack() as held:
@@ -159,6 +162,8 @@ def test_no_row_is_lost_and_no_task_is_replaced(tmp_path: Path) -> None:
         fill(swarm)
         project.create()
         held.enter_context(recipe_database(stage, source_of(PREVIOUS, tmp_path)))
+        uploads = UpgradedUploads(swarm.do, stage.shell.directory, stage.lab)
+        uploads.create()
         swarm.await_orders()
         began, rows = time.monotonic(), swarm.rows("files_[fvc]")
         # the bad release's task ends again and again
@@ -173,6 +178,7 @@ def test_no_row_is_lost_and_no_task_is_replaced(tmp_path: Path) -> None:
             assert (swarm.rows("files_[fvc]"), swarm.do(UPDATE_STATE)) == (rows, "paused")
             swarm.do(f"visit blog.localhost / && within 20 {WITH_TOKEN} shoal service ls")
             project.check()
+            uploads.check()
 
         leader = leader_of(list(stage.lab.nodes))
         for node in sorted(stage.lab.nodes, key=lambda each: each.name == leader.name):
@@ -184,6 +190,7 @@ def test_no_row_is_lost_and_no_task_is_replaced(tmp_path: Path) -> None:
         write_shoal_program(stage.shell.directory / "bin")
         swarm.do(f"{DEPLOY} && {DEPLOY_FILES}")
         project.deploy()
+        uploads.deploy()
         check_nothing_has_changed()
 
         swarm.do("shoal deploy --resolve-image never -c files.yaml files")
@@ -200,3 +207,6 @@ def test_no_row_is_lost_and_no_task_is_replaced(tmp_path: Path) -> None:
         print(Counter(each.status for each in swarm.requests(began)), f"{len(acknowledged)} rows")
         failed = [str(each) for each in swarm.unexcused_failures(began)]
         assert not failed, "\n".join([*stage.shell.transcript, *failed])
+
+        uploads.fail_over()
+        assert acknowledged <= set(json.loads(swarm.do("within 120 list_orders")))
