@@ -121,6 +121,10 @@ def test_data_enters_the_pool_survives_its_host_and_leaves_the_pool(tmp_path: Pa
         wait_for_copy(third, standby, write(third, "d"), volumes=3)
         assert (home.data_root / "volumes/shop_data/_data/rows").read_text().split() == ["a", "b", "c"]
         assert not copy_of(third, home)
+        wait_for(lambda: home.name in third.shoal("volume", "ls", "--swarm").stdout, "the old data is listed", 60)
+        deploy(third, tmp_path, "third")
+        places = {each["Pool"] for each in get(third, "/shoal/snapshots?volume=shop_data")}
+        assert {place for place in places if "deployment 3" in place} == {f"before deployment 3, on {standby.name}"}
 
         third.shoal("swarm", "update", "--standby=false")
         wait_for(lambda: not any((node.data_root / "pool").exists() for node in (home, standby, third)), "no pool", 120)

@@ -77,7 +77,7 @@ class StandbyCopies:
 
     async def send(self, end: NodeEnd, receive: Receive, call: pool_calls.SendSnapshot) -> None:
         async with self._locks[call.stack]:
-            sources = await in_own_thread(self._sources_of, call.stack)
+            sources = await in_own_thread(self._sources_of, call.stack, call.left_behind)
             for source in (each for each in call.required if each not in sources):
                 raise Conflict(f"{source} is missing from the pool of {socket.gethostname()}: see shoal status")
             base = await in_own_thread(self._keep_only_base, call)
@@ -116,7 +116,7 @@ class StandbyCopies:
             await uninterrupted(in_own_thread(self._keep_copy, snapshot))
 
     async def keep_before_deployment(self, call: pool_calls.KeepSnapshot) -> None:
-        sources = await in_own_thread(self._sources_of, call.stack)
+        sources = await in_own_thread(self._sources_of, call.stack, call.left_behind)
         snapshot = PoolSnapshot(
             id=_new_id(), stack=call.stack, at_ns=call.at_ns, sources=sources, deployment=call.deployment
         )
@@ -170,7 +170,7 @@ class StandbyCopies:
         if self._file.grow(coming_bytes).is_short:
             raise Conflict(f"the pool of {socket.gethostname()} is nearly full, and can't grow: free some space there")
 
-    def _sources_of(self, stack: str) -> dict[str, PooledSource]:
+    def _sources_of(self, stack: str, left_out: Collection[str] = ()) -> dict[str, PooledSource]:
         """Return what a snapshot of a stack would have, after putting the ledgers of its folders beside their data."""
         labels = {volume.name: volume.labels for volume in self._engine.volumes.local()}
         entries = {source: entry for source, entry in self._pooling.entries().items() if stack_of(entry) == stack}
@@ -179,6 +179,7 @@ class StandbyCopies:
         return {
             source: PooledSource(entry=Path(entry).name, labels=labels.get(source, {}))
             for source, entry in entries.items()
+            if source not in left_out
         }
 
     def _pack_ledgers(self, folder: str, entry: Path) -> None:

@@ -94,16 +94,18 @@ def moves_within_node(view: SwarmView, node_id: str, *, is_leaving: bool) -> lis
     return moves
 
 
-def outdated_folders(view: SwarmView, node_id: str) -> list[MoveWithinNode]:
-    """Return the pooled folders whose slots have all gone on elsewhere, as after a failover.
+def left_behind(view: SwarmView, node_id: str) -> tuple[str, ...]:
+    """Return the pooled data whose slots have all gone on elsewhere, as after a failover."""
+    catalog = Catalog(view)
+    once_used = (source for source in pool_of(view, node_id).stacks if catalog.firm_bindings_on(source, node_id))
+    return tuple(sorted(source for source in once_used if not data_on(catalog, (source,), node_id)))
 
-    They leave the pool, since nobody could rename or remove a mount point, and no move could come back to it.
-    """
-    catalog, moves = Catalog(view), []
-    for path, stack in sorted(pool_of(view, node_id).stacks.items()):
-        if is_folder(path) and catalog.firm_bindings_on(path, node_id) and not data_on(catalog, (path,), node_id):
-            moves += [] if tasks_with(view, (path,), node_id) else [MoveWithinNode({path: stack}, (), is_leaving=True)]
-    return moves
+
+def outdated_folders(view: SwarmView, node_id: str) -> list[MoveWithinNode]:
+    """They leave the pool, since nobody could rename or remove a mount point, and no move could come back to it."""
+    stacks, folders = pool_of(view, node_id).stacks, filter(is_folder, left_behind(view, node_id))
+    unused = (path for path in folders if not tasks_with(view, (path,), node_id))
+    return [MoveWithinNode({path: stacks[path]}, (), is_leaving=True) for path in unused]
 
 
 def due_moves(view: SwarmView, node_id: str) -> list[MoveWithinNode]:

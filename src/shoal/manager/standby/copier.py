@@ -10,6 +10,7 @@ import structlog
 
 from shoal.core.data.copies.damage import sources_with_accepted_damage
 from shoal.core.standby.copies import ROUND_SECONDS, reason_to_keep_copy, sources_to_copy
+from shoal.core.standby.pooling import left_behind
 from shoal.errors import Conflict, NotLeader, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.manager.volumes.nodes import KeptStreams, relay_pieces
@@ -99,6 +100,7 @@ class Copier:
                 base_id=base_id,
                 required=sources,
                 unchecked=sources_with_accepted_damage(self._store.view, sources, standby.node_id),
+                left_behind=left_behind(self._store.view, standby.node_id),
             )
         )
         # The origin doesn't choose the place of its copy, so it can't touch the copies of others.

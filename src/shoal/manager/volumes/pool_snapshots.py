@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import structlog
 
-from shoal.core.standby.pooling import is_standby_on
+from shoal.core.standby.pooling import is_standby_on, left_behind
 from shoal.errors import ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.volumes.nodes import request_of_node
@@ -31,9 +31,12 @@ class HeldSnapshot(NamedTuple):
 
 async def snapshot_before_deployment(work: DataWork, stack: str, number: int) -> None:
     view = work.store.view
-    call = pool_calls.KeepSnapshot(stack=stack, at_ns=work.store.clock.now_ns(), deployment=number)
+    at_ns = work.store.clock.now_ns()
 
     async def take(node_id: str) -> None:
+        call = pool_calls.KeepSnapshot(
+            stack=stack, at_ns=at_ns, deployment=number, left_behind=left_behind(view, node_id)
+        )
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
                 await request_of_node(work, node_id, call)

@@ -70,7 +70,7 @@ class SendSnapshot(Struct, Call[SnapshotTaken], tag="send-snapshot"):
     """Takes a snapshot, and sends in pieces what it adds to `base_id`, until `Done`.
 
     If nothing has changed, the answer is that base, and nothing follows. The node refuses if it lacks one of
-    `required`, or if one of those is damaged and not `unchecked`.
+    `required`, or if one of those is damaged and not `unchecked`. `left_behind`: as for `KeepSnapshot`.
     """
 
     stack: str
@@ -78,6 +78,7 @@ class SendSnapshot(Struct, Call[SnapshotTaken], tag="send-snapshot"):
     base_id: str
     required: tuple[str, ...]
     unchecked: tuple[str, ...] = ()
+    left_behind: tuple[str, ...] = ()
 
 
 class ReceiveSnapshot(Struct, Call[Done], tag="receive-snapshot"):
@@ -94,11 +95,12 @@ class KeepStandbyCopy(Struct, Call[Done], tag="keep-standby-copy"):
 
 
 class KeepSnapshot(Struct, Call[Done], tag="keep-snapshot"):
-    """Takes a snapshot before a deployment."""
+    """Takes a snapshot before a deployment. It doesn't list what is `left_behind`, whose data is older than `at_ns`."""
 
     stack: str
     at_ns: int
     deployment: int
+    left_behind: tuple[str, ...] = ()
 
 
 class CloneSnapshot(Struct, Call[Done], tag="clone-snapshot"):
