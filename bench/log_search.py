@@ -2,6 +2,7 @@
 
 Run as root: python bench/log_search.py [--lines 1000000]; see versions.py. With DOCKER_PEER_SOCKET, it measures Docker
 too. Two tasks write the lines of a web server at the same time. A command without --grep is piped through `grep`.
+Docker's command can hang just before the end of such a log, so it only has to print 99% of the lines.
 """
 
 from __future__ import annotations
@@ -50,10 +51,14 @@ def measure(engine: Engine, program: str, line_count: int) -> dict[str, str]:
     write_log(engine, line_count)
     logs = f"{program} -H unix://{engine.path} service logs"
     can_search = "--grep" in subprocess.check_output(f"{logs} --help", shell=True, text=True)
-    search = f"{logs} --grep KeyError chatty" if can_search else f"{logs} chatty | grep KeyError"
+    printing, printed_count = f"{logs} chatty", line_count + 2 * TASKS
+    if program == "docker":
+        printed_count = line_count * 99 // 100
+        printing += f" | head -n {printed_count}"
+    search = f"{logs} --grep KeyError chatty" if can_search else f"{printing} | grep KeyError"
     cells = {
         "find one line of each task": seconds_of(search, TASKS),
-        "print all with their tasks' names": seconds_of(f"{logs} chatty", line_count + 2 * TASKS),
+        "print all with their tasks' names": seconds_of(printing, printed_count),
     }
     engine.call("DELETE", "/services/chatty")
     return cells
