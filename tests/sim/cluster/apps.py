@@ -126,7 +126,7 @@ class Release:
 
 
 def variables(env: tuple[str, ...]) -> dict[str, str]:
-    return dict(line.split("=", 1) for line in env)
+    return dict(line.split("=", 1) for line in env if "=" in line)
 
 
 def release_of(spec: ServiceSpec) -> Release:

@@ -40,7 +40,7 @@ def is_stale(manager: LabNode) -> bool:
 
 
 def ready_names(manager: LabNode) -> set[str]:
-    lines = manager.docker("node", "ls", "--format", "{{.Hostname}} {{.Status}}").stdout.splitlines()
+    lines = manager.shoal("node", "ls", "--format", "{{.Hostname}} {{.Status}}").stdout.splitlines()
     return {name for name, status in map(str.split, lines) if status == "Ready"}
 
 

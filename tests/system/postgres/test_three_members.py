@@ -43,7 +43,8 @@ def move_from_the_old_example(site):
     )
     site.do("shoal exec shop_postgres psql -U author blog -c 'create table posts as select 7'")
     deploying, moving = blocks(DOCS / "how-to/survive-a-host.md") + blocks(DOCS.parent / "changelog/0.5.0.md")
-    site.do(moving)
+    # a person is asked about the other files
+    site.do(moving.replace("--wait", "--wait --accept-losses"))
     site.do(deploying)
     assert (orders(site), site.sql("shop", "table posts", "-U author blog")) == ({"1"}, "7")
 

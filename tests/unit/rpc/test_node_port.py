@@ -81,6 +81,7 @@ ROUTES: dict[tuple[str, str], dict[str, int | str]] = {
     ("POST", "/attachments/release"): NODES,
     ("POST", "/subnets"): NODES,
     ("POST", "/volumes/needed"): NODES,
+    ("POST", "/standby/promise"): NODES,
     ("GET", "/session"): NODES,
     ("GET", "/streams/{id}"): NODES,
     ("GET", "/v2/{name:.+}/manifests/{reference}"): NODES,

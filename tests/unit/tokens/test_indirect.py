@@ -66,7 +66,7 @@ async def create(client, spec):
 
 
 def test_every_entry_of_the_manual_has_a_test():
-    section = (ROOT / "docs/reference/tokens.md").read_text().partition("## What Shoal does")[2].partition("\n## ")[0]
+    section = (ROOT / "docs/internals/what-tokens-cause.md").read_text()
     assert re.findall(r"(?m)^\| (.*?) \|", section)[1:] == list(ENTRIES)
     for path, name in (each.split("::") for each in ENTRIES.values()):
         assert f"def {name}" in (ROOT / "tests/unit" / path).read_text(), name

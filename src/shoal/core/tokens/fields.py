@@ -90,7 +90,7 @@ SETTINGS = (
         "kind lb ingress.policy port-addresses drain update.progress-deadline update.strategy update.canary "
         "update.canary.promote-after update.auto restart.backoff rebalance depends-on shm-size one-off stateful "
         "stateful.on-drain stateful.failover shared-data home quorum quorum.replace-after ready primary "
-        "preview replaceable schedule volume-kind "
+        "preview replaceable schedule volume-kind own-folders "
         "backup.repository backup.schedule backup.keep backup.command backup.consistency backup.load backup.check "
         "backup.external "
         "backup.rehearse backup.skip swarm.cronjob.enable swarm.cronjob.schedule swarm.cronjob.skip-running "
