@@ -42,7 +42,7 @@ def seconds_to_copy(engine: Engine, program: str, count: int) -> list[float]:
 
 
 def measure(engine: Engine, program: str, counts: list[int]) -> dict[str, str]:
-    return {f"{count:,} files": spread(seconds_to_copy(engine, program, count), " s") for count in counts}
+    return {f"{count:,} files": spread(seconds_to_copy(engine, program, count), "s") for count in counts}
 
 
 def main() -> None:

@@ -39,7 +39,7 @@ TICKS_PER_SECOND = 100
 
 
 def transactions_per_second(manager: LabNode) -> float:
-    command = ("exec", "shop_db", "pgbench", "-U", "postgres", "-n", "-c", "4", "-T", str(PGBENCH_SECONDS))
+    command = ("exec", "shop_db", "pgbench", "-U", "postgres", "-n", "-c", "4", "-T", str(PGBENCH_SECONDS), "postgres")
     outputs = (manager.shoal(*command).stdout for _ in range(PGBENCH_ROUNDS))
     return statistics.median(float(re.findall(r"tps = ([\d.]+)", output)[0]) for output in outputs)
 
@@ -127,7 +127,7 @@ def measure(lab: Lab, project: Path, sizes_megabytes: list[int]) -> Iterator[tup
     wait_for(lambda: not any((node.data_root / "pool").exists() for node in lab.nodes), "no pool", PATIENCE_SECONDS)
     (project / "db_password").write_text("secret")
     manager.shoal("deploy", cwd=project, timeout=PATIENCE_SECONDS)
-    manager.shoal("exec", "shop_db", "pgbench", "-U", "postgres", "-i", "-s", "10", "-q")
+    manager.shoal("exec", "shop_db", "pgbench", "-U", "postgres", "-i", "-s", "10", "-q", "postgres")
     plain = transactions_per_second(manager)
     manager.shoal("swarm", "update", "--standby")
     wait_for_copy(manager, home_of(lab, manager, "shop_db"), time.time_ns(), volumes=4, seconds=PATIENCE_SECONDS)
