@@ -26,8 +26,9 @@ from tests.system.standby.copies import copy_of, home_of, wait_for_copy, wait_un
 from tests.waiting import wait_for
 
 from shoal.lab.lab import Lab
+from shoal.lab.links import ALL_NODES
 from shoal.lab.node import LabNode
-from shoal.lab.plan import EVERYBODY, LinkQuality
+from shoal.lab.plan import LinkQuality
 from shoal.lib.units import parse_time_ns
 
 SIZES_MEGABYTES = (100, 10_000)
@@ -66,6 +67,11 @@ def cost_of_rounds(lab: Lab, manager: LabNode) -> Iterator[tuple[str, str]]:
     directory = home.data_root / "volumes/files/_data"
     fill(directory, MANY_FILES, 1000)
 
+    before = processor_seconds(lab)
+    time.sleep(WATCHED_SECONDS)
+    plain_seconds = processor_seconds(lab) - before
+    manager.shoal("swarm", "update", "--standby")
+
     def watch(change: bool) -> tuple[float, int]:
         wait_for_copy(manager, home, time.time_ns(), seconds=PATIENCE_SECONDS)
         wait_for_copy(manager, home, time.time_ns())
@@ -79,10 +85,10 @@ def cost_of_rounds(lab: Lab, manager: LabNode) -> Iterator[tuple[str, str]]:
         return processor_seconds(lab) - before, len(seen - first)
 
     (idle_seconds, idle_rounds), (busy_seconds, busy_rounds) = watch(change=False), watch(change=True)
-    yield f"a volume that doesn't change, for {WATCHED_SECONDS} s", f"{idle_rounds} snapshots sent"
-    cost = f"{number(busy_seconds / busy_rounds)} s of CPU time on all three nodes"
-    idle = f"of which {number(idle_seconds / busy_rounds)} s also pass without a change"
-    yield f"one round, with one changed page among {MANY_FILES:,} files", f"{cost}, {idle}"
+    yield f"CPU time of all three nodes in {WATCHED_SECONDS} s, without standby copies", f"{number(plain_seconds)} s"
+    yield "the same with a volume that doesn't change", f"{number(idle_seconds)} s; {idle_rounds} snapshots sent"
+    cost = f"{number((busy_seconds - plain_seconds) / busy_rounds)} s of CPU time more than without copies"
+    yield f"one round, with one changed page among {MANY_FILES:,} files", cost
     manager.shoal("service", "rm", "files")
     wait_for(
         lambda: manager.shoal("volume", "rm", "--node", home.name, "files", check=False).returncode == 0, "removed"
@@ -95,7 +101,7 @@ def failover(lab: Lab, megabytes: int) -> Iterator[tuple[str, str]]:
     customer = Customer(manager)
     fill(home.data_root / "volumes/shop_uploads/_data/earlier", megabytes * 1_000_000 // FILE_BYTES, FILE_BYTES)
     wait_for_copy(manager, home, time.time_ns(), volumes=4, seconds=PATIENCE_SECONDS)
-    lab.link(EVERYBODY, EVERYBODY, LinkQuality(bits_per_second=100e6))
+    lab.link(ALL_NODES, ALL_NODES, LinkQuality(bits_per_second=100e6))
     wait_for_copy(manager, home, time.time_ns())
     ages_seconds, end = [], time.monotonic() + WATCHED_SECONDS
     with customer.ordering():
@@ -112,7 +118,7 @@ def failover(lab: Lab, megabytes: int) -> Iterator[tuple[str, str]]:
     yield f"{megabytes:,} MB: from the failover until the site answers", f"{number(time.monotonic() - begun)} s"
     lost = f"{number(lost_seconds)} s; the copy was at most {number(max(ages_seconds))} s old"
     yield f"{megabytes:,} MB: writes that the dead host takes along", lost
-    lab.link(EVERYBODY, EVERYBODY, LinkQuality())
+    lab.link(ALL_NODES, ALL_NODES, LinkQuality())
     home.start()
 
 
@@ -121,7 +127,6 @@ def measure(lab: Lab, project: Path, sizes_megabytes: list[int]) -> Iterator[tup
     for name, settings in IMAGES.items():
         changes = (word for setting in (SEARCH_PATH, *settings) for word in ("--change", setting))
         manager.docker("import", *changes, str(root_filesystem(PACKAGES)), name)
-    manager.shoal("swarm", "update", "--standby")
     yield from cost_of_rounds(lab, manager)
     manager.shoal("swarm", "update", "--standby=false")
     wait_for(lambda: not any((node.data_root / "pool").exists() for node in lab.nodes), "no pool", PATIENCE_SECONDS)
