@@ -88,7 +88,8 @@ class Page:
         """Wait until a command is reported as done or started, and close the report."""
         outcome = self.find(".outcome:not(.running)", command)
         assert outcome.text.startswith(("Done", "Started")), outcome.text
-        self.click(".outcome .close")
+        # the report of a success closes by itself after a while
+        self.driver.execute_script("document.querySelector('.outcome .close')?.click()")
 
     def all(self, selector: str) -> list[WebElement]:
         """Return all matching elements."""
