@@ -9,7 +9,7 @@ import click
 from shoal.cli.deployments.effects.consent import Consent
 from shoal.cli.deployments.effects.output import print_summary
 from shoal.cli.deployments.plan import Plan
-from shoal.cli.stacks.warnings import is_new, print_warning_lines
+from shoal.compose.problems import without_repeats
 from shoal.errors import InvalidArgument
 from shoal.model.deployments import Remark
 from shoal.model.stacks.effects import Effect
@@ -19,7 +19,7 @@ NOT_DEPLOYED = "nothing was deployed"
 
 def ask(plan: Plan) -> None:
     """Raises InvalidArgument if there are obstacles, or there is no consent."""
-    _warn_of_news(plan)
+    warn(plan, plan.findings.warnings)
     if refusals := plan.refusals():
         raise InvalidArgument("\n".join([f"{NOT_DEPLOYED}:", *refusals]))
     print_summary(plan.draft.desired.name, plan.effects)
@@ -40,12 +40,5 @@ def obtain_consent(consent: Consent, effects: Sequence[Effect]) -> None:
 
 
 def warn(plan: Plan, remarks: Iterable[Remark]) -> None:
-    print_warning_lines(plan.lines(remarks))
-
-
-def _warn_of_news(plan: Plan) -> None:
-    live, remarks = plan.draft.current.live, plan.findings.warnings
-    warn(plan, (remark for remark in remarks if is_new(remark.sentence, live)))
-    warnings = (*plan.draft.desired.warnings, *(remark.sentence for remark in remarks))
-    if not all(is_new(warning, live) for warning in warnings):
-        click.echo(f"Some remarks on deployment {live.number} still hold; `shoal stack plan` shows them.")
+    for line in without_repeats(plan.lines(remarks)):
+        click.echo(f"warning: {line}", err=True)

@@ -28,7 +28,6 @@ from shoal.cli.stacks.secret_commands import with_command_outputs
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.stored_env_file import announce_stored
 from shoal.cli.stacks.validation import raise_file_errors, split_invalid
-from shoal.cli.stacks.warnings import is_new, print_warning_lines
 from shoal.compose.builds import ImageBuild
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.converting.pre_start import dropped_steps, steps_of
@@ -94,11 +93,6 @@ class Draft(NamedTuple):
         return [*dict.fromkeys(losses), *self.writable.conflicts]
 
     @property
-    def remarks(self) -> list[Remark]:
-        """The warnings about its objects."""
-        return [*self.findings.warnings, *self.writable.warnings]
-
-    @property
     def is_refused(self) -> bool:
         """Whether these effects already refuse a script."""
         return bool(self.request.consent.refusals(self.checkout_effects))
@@ -135,9 +129,6 @@ def _adapted_to_swarm(request: Request) -> Draft:
     options, name, problems = request.options, request.stack, Problems()
     builds_named_images = options.building in (Building.USUAL, Building.EVERYTHING)
     project, desired = load_stack(name, *options.selection, problems, builds=builds_named_images, stored=request.stored)
-    shows_all_warnings = request.is_dry_run or bool(problems.messages)
-    if shows_all_warnings:
-        print_warning_lines(desired.warnings)
     announce_stored(project)
     if len(project.files) > len(options.selection.compose_files):
         click.echo(f"Reading {', '.join(project.files)}")
@@ -150,8 +141,6 @@ def _adapted_to_swarm(request: Request) -> Draft:
     wishes = read_image_wishes(project, desired, options.building, problems)
     try:
         current = CurrentStack(connect(), desired)
-        if not shows_all_warnings:
-            print_warning_lines(warning for warning in desired.warnings if is_new(warning, current.live))
         images = choose_images(current, project, desired, wishes, problems)
         builds = (*images.builds, *recipe_builds(current.client, project, renews=options.renews_recipes))
         current.built = images.local_images | {build.image for build in builds}
