@@ -107,6 +107,7 @@ EXAMPLES: dict[str, str] = {
     "network rm": "shoal network rm backend",
     "node demote": "shoal node demote m3",
     "node drain": "shoal node drain --wait w1",
+    "node failover": "shoal node failover w1",
     "node inspect": "shoal node inspect --pretty self",
     "node ls": "shoal node ls --filter role=worker",
     "node promote": "shoal node promote w1",

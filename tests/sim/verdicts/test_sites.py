@@ -1,8 +1,9 @@
 """A deployment is live only if the addresses that answered before it still do."""
 
+from types import SimpleNamespace
+
 import pytest
 
-from shoal.client.connection import Client
 from tests.sim.decisions.project import DATA, DATABASE, deploy, outcomes, releases_of, service, site, write
 from tests.sim.swarm.visitor import answer_of
 
@@ -197,16 +198,15 @@ def test_a_renamed_site_is_asked_once_it_has_the_route(swarm):
 
 @pytest.mark.parametrize(("is_new", "listens", "most_at_once"), [(True, True, 2), (False, True, 1), (True, False, 1)])
 def test_a_port_of_the_image_lets_only_a_new_backend_start_first(swarm, monkeypatch, is_new, listens, most_at_once):
-    def inspect(client, path, *rest, **keywords):
-        is_image = path == "/images/busybox/json"
-        return {"Config": {"ExposedPorts": dict(exposed)}} if is_image else get(client, path, *rest, **keywords)
+    def sources_of(_client, images):
+        return {image: SimpleNamespace(exposed_ports=tuple(exposed)) for image in images}
 
     def release(number):
         variables = ["PORT=9000", "LISTENS_IN=3"] if listens else []
         deploy(swarm, "--build=false", app=service(number, "", variables, restart="always", build="."))
 
-    get, exposed, counts = Client.get, {"9000/tcp": {}} if is_new else {}, []
-    monkeypatch.setattr(Client, "get", inspect)
+    exposed, counts = {"9000/tcp": {}} if is_new else {}, []
+    monkeypatch.setattr("shoal.cli.deployments.release.sources_of", sources_of)
     release(1)
     exposed["9000/tcp"] = {}
     swarm.world.witness.started = lambda _run: counts.append(len(releases_of(swarm, "app")))

@@ -290,7 +290,7 @@ def test_a_renamed_site_that_must_go_first_says_so(swarm, shared):
 def test_a_handover_that_was_given_up_is_named(swarm):
     deploy(swarm, web=site(1))
     deploy(swarm, "--prune --timeout 1s", app=site(2), fails=True)
-    assert "is served by web, which isn't in the files" in deploy(swarm, "--take-over", app=site(2))
+    assert "is already a route of service shop_web" in deploy(swarm, "--take-over", app=site(2), fails=True)
 
 
 def test_a_rollback_begins_with_a_hotfix(swarm):

@@ -62,7 +62,7 @@ def test_a_lost_majority_and_its_return() -> None:
         alive = {"m1", "w1", *(("m2", "m3") if etcd is not None else ())}
         wait_for(lambda: ready_names(m1) == alive, "only the living nodes are ready", RECOVERY_SECONDS)
         refused = scale(m1, 5)
-        assert ("etcd (" if etcd is not None else "The swarm does not have a leader") in refused
+        assert "The swarm does not have a leader" in refused
         for node in (m1, w1):
             assert {c["Id"] for c in get(node, "/containers/json")} == {c["Id"] for c in before[node.name]}
         restore()

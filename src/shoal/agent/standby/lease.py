@@ -20,6 +20,7 @@ from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.disk.set_aside import read_records
 from shoal.lib.files import write_atomically
+from shoal.lib.supervise import gather
 from shoal.lib.threads import in_own_thread
 from shoal.lib.units import SECOND_NS
 from shoal.model.containers.container import TASK_ID_LABEL, Container, RunStatus
@@ -86,7 +87,7 @@ class NodeLease:
             elif left_share > ASKING_SHARE:
                 await asyncio.sleep((left_share - ASKING_SHARE) * self.terms.duration_ns / SECOND_NS)
             else:
-                await asyncio.gather(*map(self._ask_for_promise, self.terms.promiser_addresses))
+                await gather(*map(self._ask_for_promise, self.terms.promiser_addresses))
                 await asyncio.sleep(RETRY_SECONDS)
 
     async def _ask_for_promise(self, address: str) -> None:

@@ -17,6 +17,7 @@ from shoal.client.connection import Client
 from shoal.core.settings.swarm import STANDBY_FAILOVER, SWARM, has_standby_copies
 from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
+from shoal.lib.units import SECOND_NS
 from shoal.model.stacks.effects import Effect
 
 NOT_FAILED_OVER = "nothing was failed over"
@@ -98,7 +99,7 @@ def print_automatic_failover(labels: Mapping[str, str]) -> None:
     """The setting may be an earlier one, which comes back with the copies."""
     if not has_standby_copies(labels) or not STANDBY_FAILOVER.of(labels):
         return
-    duration = labels[STANDBY_FAILOVER.label]
+    duration = f"{STANDBY_FAILOVER.of(labels) / SECOND_NS:g}s"
     click.echo(
         f"A node that reaches neither a leader nor its standby node for {duration} stops its services with data, "
         "and is then failed over.\nA dead host loses the writes of up to 15 seconds. One that is cut off, or whose "
