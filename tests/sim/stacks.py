@@ -153,12 +153,16 @@ class StackWorld(DataWorld):
         folders = Folders(view, self._specs, PathSurvey(found=found), survey(view.nodes(), view, now_ns)).services
         record = history.new_deployment(view, "shop", folders, "", now_ns)
         home_id = next((each.labels["shoal.home"] for each in folders.values() if each.labels), "")
-        await term.store.update(lambda view: history.plan_storing(view, replace(record, home_id=home_id)))
-        for spec in (replace(each, labels=each.labels | folders[each.name].labels) for each in self._specs):
+        for position, spec in enumerate(
+            replace(each, labels=each.labels | folders[each.name].labels) for each in self._specs
+        ):
             if (service := view.service_named(spec.name)) is None:
                 await term.control.create_service(spec)
             else:
                 await term.control.update_service(spec.name, ServiceUpdate(version=service.meta.version, spec=spec))
+            # the leader drops the history of a stack without services
+            if position == 0:
+                await term.store.update(lambda view: history.plan_storing(view, replace(record, home_id=home_id)))
 
     async def _rest(self) -> None:
         wanted = sorted(
