@@ -6,13 +6,13 @@ Run as root: python bench/many_services.py [SERVICES...]; see versions.py. Each 
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
 
+from engines import Engine
 from shoal.lab.lab import Lab
 from tables import number, print_columns
 from versions import lab_of, versions
@@ -28,8 +28,7 @@ def project(count: int, release: str) -> str:
 
 
 def daemons_cpu_seconds(lab: Lab) -> float:
-    statuses = (Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split() for node in lab.nodes)
-    return sum(int(fields[11]) + int(fields[12]) for fields in statuses) / os.sysconf("SC_CLK_TCK")
+    return sum(Engine(node.name, str(node.host).removeprefix("unix://"), node.pid).cpu_seconds() for node in lab.nodes)
 
 
 def measure(programs: Path, count: int) -> dict[str, str]:

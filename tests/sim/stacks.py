@@ -153,9 +153,8 @@ class StackWorld(DataWorld):
         folders = Folders(view, self._specs, PathSurvey(found=found), survey(view.nodes(), view, now_ns)).services
         record = history.new_deployment(view, "shop", folders, "", now_ns)
         home_id = next((each.labels["shoal.home"] for each in folders.values() if each.labels), "")
-        for position, spec in enumerate(
-            replace(each, labels=each.labels | folders[each.name].labels) for each in self._specs
-        ):
+        specs = [replace(each, labels=each.labels | folders[each.name].labels) for each in self._specs]
+        for position, spec in enumerate(specs):
             if (service := view.service_named(spec.name)) is None:
                 await term.control.create_service(spec)
             else:
