@@ -285,3 +285,7 @@ class Remark(Spec):
     kind: str = "service"
     topic: str = ""
     detail: str = ""
+
+    @property
+    def sentence(self) -> str:
+        return f"{self.kind} {self.name}: {self.text}"

@@ -9,7 +9,7 @@ import click
 from shoal.cli.deployments.effects.consent import Consent
 from shoal.cli.deployments.effects.output import print_summary
 from shoal.cli.deployments.plan import Plan
-from shoal.compose.problems import without_repeats
+from shoal.cli.stacks.warnings import is_new, print_warning_lines
 from shoal.errors import InvalidArgument
 from shoal.model.deployments import Remark
 from shoal.model.stacks.effects import Effect
@@ -19,7 +19,7 @@ NOT_DEPLOYED = "nothing was deployed"
 
 def ask(plan: Plan) -> None:
     """Raises InvalidArgument if there are obstacles, or there is no consent."""
-    warn(plan, plan.findings.warnings)
+    _warn_of_news(plan)
     if refusals := plan.refusals():
         raise InvalidArgument("\n".join([f"{NOT_DEPLOYED}:", *refusals]))
     print_summary(plan.draft.desired.name, plan.effects)
@@ -40,5 +40,11 @@ def obtain_consent(consent: Consent, effects: Sequence[Effect]) -> None:
 
 
 def warn(plan: Plan, remarks: Iterable[Remark]) -> None:
-    for line in without_repeats(plan.lines(remarks)):
-        click.echo(f"warning: {line}", err=True)
+    print_warning_lines(plan.lines(remarks))
+
+
+def _warn_of_news(plan: Plan) -> None:
+    draft, live = plan.draft, plan.draft.current.live
+    warn(plan, (remark for remark in plan.findings.warnings if is_new(remark.sentence, live)))
+    if not all(is_new(warning, live) for warning in draft.lasting_warnings):
+        click.echo(f"Some remarks on deployment {live.number} still hold; `shoal stack plan` shows them.")

@@ -147,7 +147,6 @@ def _findings(draft: Draft, answer: ReleasePlan, changes: Iterable[PlannedChange
     """Return what the swarm has found about the services that change, together with what this client has found."""
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
     findings = draft.findings.without(unchanged)
-    warnings = [*findings.warnings, *draft.writable.warnings]
     # the refusals would repeat the obstacles, with less advice
     obstacles = [*findings.obstacles, *draft.mount_obstacles] or answer.refusals
-    return findings._replace(obstacles=obstacles, warnings=warnings)
+    return findings._replace(obstacles=obstacles, warnings=[*findings.warnings, *draft.delivery_warnings])

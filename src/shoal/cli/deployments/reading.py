@@ -28,6 +28,7 @@ from shoal.cli.stacks.secret_commands import with_command_outputs
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.stored_env_file import announce_stored
 from shoal.cli.stacks.validation import raise_file_errors, split_invalid
+from shoal.cli.stacks.warnings import is_new, print_warning_lines
 from shoal.compose.builds import ImageBuild
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.converting.pre_start import dropped_steps, steps_of
@@ -69,7 +70,8 @@ def _check_options(options: StackOptions) -> None:
 class Draft(NamedTuple):
     """A stack as it would be deployed, before anything is built or sent.
 
-    `removed`: the services to prune. `mount_obstacles`: they keep files from being sent.
+    `removed`: the services to prune. `mount_obstacles`: they keep files from being sent. `private_file_warnings`: about
+    files that git ignores.
     """
 
     request: Request
@@ -84,6 +86,7 @@ class Draft(NamedTuple):
     uploads: Sequence[Upload]
     mounts: Mapping[str, MountContent]
     mount_obstacles: Sequence[Remark]
+    private_file_warnings: Sequence[Remark]
     comparison: ComparisonOutcome = ComparisonOutcome(None)
 
     @property
@@ -91,6 +94,16 @@ class Draft(NamedTuple):
         """The effects that the leader can't find."""
         losses = self.comparison.losses if self.request.changes_services else ()
         return [*dict.fromkeys(losses), *self.writable.conflicts]
+
+    @property
+    def delivery_warnings(self) -> list[Remark]:
+        """The warnings about files that the nodes don't get as they are here, which every deployment repeats."""
+        return [*self.private_file_warnings, *self.writable.warnings]
+
+    @property
+    def lasting_warnings(self) -> list[str]:
+        """The warnings about what the files say, which only the first deployment prints."""
+        return [*self.desired.warnings, *(remark.sentence for remark in self.findings.warnings)]
 
     @property
     def is_refused(self) -> bool:
@@ -129,6 +142,9 @@ def _adapted_to_swarm(request: Request) -> Draft:
     options, name, problems = request.options, request.stack, Problems()
     builds_named_images = options.building in (Building.USUAL, Building.EVERYTHING)
     project, desired = load_stack(name, *options.selection, problems, builds=builds_named_images, stored=request.stored)
+    shows_all_warnings = request.is_dry_run or bool(problems.messages)
+    if shows_all_warnings:
+        print_warning_lines(desired.warnings)
     announce_stored(project)
     if len(project.files) > len(options.selection.compose_files):
         click.echo(f"Reading {', '.join(project.files)}")
@@ -141,6 +157,8 @@ def _adapted_to_swarm(request: Request) -> Draft:
     wishes = read_image_wishes(project, desired, options.building, problems)
     try:
         current = CurrentStack(connect(), desired)
+        if not shows_all_warnings:
+            print_warning_lines(warning for warning in desired.warnings if is_new(warning, current.live))
         images = choose_images(current, project, desired, wishes, problems)
         builds = (*images.builds, *recipe_builds(current.client, project, renews=options.renews_recipes))
         current.built = images.local_images | {build.image for build in builds}
@@ -170,9 +188,21 @@ def _adapted_to_swarm(request: Request) -> Draft:
     undecided, warnings = private_file_remarks(
         mounts, deployed_mount_names(current, current.by_kind["service"]), current.live
     )
-    findings, obstacles = findings._replace(warnings=[*findings.warnings, *warnings]), [*writable.obstacles, *undecided]
+    obstacles = [*writable.obstacles, *undecided]
     return Draft(
-        request, project, desired, current, findings, images, builds, removed, writable, uploads, mounts, obstacles
+        request=request,
+        project=project,
+        desired=desired,
+        current=current,
+        findings=findings,
+        images=images,
+        builds=builds,
+        removed=removed,
+        writable=writable,
+        uploads=uploads,
+        mounts=mounts,
+        mount_obstacles=obstacles,
+        private_file_warnings=warnings,
     )
 
 

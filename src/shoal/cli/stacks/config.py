@@ -9,6 +9,7 @@ from shoal.cli.stacks.options import ProjectSelection
 from shoal.cli.stacks.stored_env_file import announce_stored
 from shoal.cli.stacks.stored_variables import stored_variables
 from shoal.cli.stacks.validation import raise_file_errors, split_invalid
+from shoal.cli.stacks.warnings import print_warning_lines
 from shoal.compose.output import project_text
 from shoal.compose.problems import Problems
 from shoal.compose.stack import check_keys, with_deployed_values
@@ -20,10 +21,10 @@ def print_project(selection: ProjectSelection, name: str, *, skip_interpolation:
     if skip_interpolation:
         project = load_project(*selection, name=name, replaces_variables=False, problems=problems, stored=stored)
         check_keys(project, problems)
-        for warning in project.warnings:
-            click.echo(f"warning: {warning}", err=True)
+        print_warning_lines(project.warnings)
     else:
         project, stack = load_stack(name, *selection, problems, builds=True, stored=stored)
+        print_warning_lines(stack.warnings)
         from shoal.cli.stacks.feature_checks import feature_refusals
 
         stack, invalid = split_invalid(with_deployed_values(stack))

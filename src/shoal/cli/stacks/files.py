@@ -13,11 +13,12 @@ import click
 
 from shoal.cli.stacks.git.view import followed
 from shoal.cli.stacks.stored_env_file import as_env_file
+from shoal.cli.stacks.warnings import print_warning_lines
 from shoal.cli.windows import local_path, posix_path
 from shoal.compose.loading.project import Loader, Project
 from shoal.compose.loading.selection import Disk, Selection, select_files, select_with_stored
 from shoal.compose.loading.stored_variables import env_file_text
-from shoal.compose.problems import Problems, without_repeats
+from shoal.compose.problems import Problems
 from shoal.compose.recipes.expansion import with_recipes
 from shoal.compose.stack import Stack, make_stack
 from shoal.errors import InvalidArgument, NotFound
@@ -136,7 +137,7 @@ def load_stack(
     builds: bool = False,
     stored: StoredVariables | None = None,
 ) -> tuple[Project, Stack]:
-    """Load a stack, printing warnings to standard error.
+    """Load a stack. Its warnings are printed only before an error, since an unset variable is often its cause.
 
     Errors go to `problems` as long as the rest of the stack can be checked. Otherwise, raises like `load_project`.
     """
@@ -146,16 +147,12 @@ def load_stack(
         warnings = project.warnings
         project = with_recipes(project)
         stack = make_stack(project, name or _ANY_NAME, read_file, builds, problems)
-        warnings = stack.warnings
-        if stack.notes:
-            click.echo(f"note: {'; '.join(stack.notes)}", err=True)
-        return project, stack
     except InvalidArgument as error:
+        print_warning_lines(warnings)
         raise InvalidArgument("\n".join(dict.fromkeys([*problems.messages, *error.message.split("\n")]))) from None
-    finally:
-        # print them before an error, too: an unset variable is often its cause
-        for warning in without_repeats(warnings):
-            click.echo(f"warning: {warning}", err=True)
+    if stack.notes:
+        click.echo(f"note: {'; '.join(stack.notes)}", err=True)
+    return project, stack
 
 
 def read_project(given: Mapping[str, Any], stored: StoredVariables | None = None) -> Project:

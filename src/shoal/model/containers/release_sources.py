@@ -85,3 +85,6 @@ class ReleaseSources(Spec):
     mounts: dict[str, SourceFiles] = {}
     contexts: dict[str, SourceFiles] = {}
     settings: SourceFiles = SourceFiles()
+
+    # of the warnings about its files, which the next deployment doesn't repeat
+    warning_digests: tuple[str, ...] = ()
