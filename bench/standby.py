@@ -25,6 +25,7 @@ from tests.system.services.test_uploads import IMAGES, PACKAGES, Customer, copy_
 from tests.system.standby.copies import copy_of, home_of, wait_for_copy, wait_until_down
 from tests.waiting import wait_for
 
+from shoal.engine.volumes.transfer.folders import place_for_new
 from shoal.lab.lab import Lab
 from shoal.lab.links import ALL_NODES
 from shoal.lab.node import LabNode
@@ -71,9 +72,11 @@ def cost_of_rounds(lab: Lab, manager: LabNode) -> Iterator[tuple[str, str]]:
     time.sleep(WATCHED_SECONDS)
     plain_seconds = processor_seconds(lab) - before
     manager.shoal("swarm", "update", "--standby")
+    wait_for_copy(manager, home, time.time_ns(), seconds=PATIENCE_SECONDS)
+    # deleting the files that the pool has replaced takes seconds of CPU time, but only once
+    wait_for(lambda: not place_for_new(directory).exists(), "the earlier files are gone", PATIENCE_SECONDS)
 
     def watch(change: bool) -> tuple[float, int]:
-        wait_for_copy(manager, home, time.time_ns(), seconds=PATIENCE_SECONDS)
         wait_for_copy(manager, home, time.time_ns())
         snapshots, seen = home.data_root / "pool/mount/records", set()
         before, first = processor_seconds(lab), set(snapshots.iterdir())
