@@ -245,7 +245,9 @@ def test_waiting_ends_when_the_time_is_up(daemon, tmp_path):
     assert "the stack has not converged within 1s" in ended.stderr
     assert "bridge networks become overlay networks" in ended.stderr
     wait_for(lambda: "non-zero exit" in daemon.shoal("service", "ps", "--no-trunc", "shop_a").stdout, "a task fails")
-    assert "has not converged within 1s (exited with 1, on " in daemon.shoal(*words, check=False).stderr
+    # while the next task is starting, the command says that instead
+    reason = "has not converged within 1s (exited with 1, on "
+    wait_for(lambda: reason in daemon.shoal(*words, check=False).stderr, "the command names the exit code", 120)
     daemon.shoal("stack", "rm", "--wait", "shop")
 
 
