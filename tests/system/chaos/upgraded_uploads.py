@@ -53,12 +53,17 @@ class UpgradedUploads:
     def check(self) -> None:
         """Upload one more file, and find all earlier ones with their rows."""
         content = f"order {len(self._files)}"
-        answer = self._do(f"echo {content} >order.txt; visit store.localhost /orders -F file=@order.txt")
+        (self._directory / "order.txt").write_text(f"{content}\n")
+        answer = self._visit("/orders", "-F file=@order.txt")
         self._files[json.loads(answer)["file"]] = content
-        assert self._files.keys() <= set(json.loads(self._do("visit store.localhost /orders"))["orders"])
+        assert self._files.keys() <= set(json.loads(self._visit("/orders"))["orders"])
         for address, content in self._files.items():
-            assert self._do(f"visit store.localhost {address}") == content
+            assert self._visit(address) == content
         assert self._do("shoal exec store_notes cat /data/rows") == "note"
+
+    def _visit(self, path: str, flags: str = "") -> str:
+        # each of Django's workers imports the application with its first request, which is slow on a busy machine
+        return self._do(f"visit store.localhost {path} --max-time {PATIENCE_SECONDS} {flags}")
 
     def fail_over(self) -> None:
         lab = self._lab
