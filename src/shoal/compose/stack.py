@@ -142,7 +142,7 @@ def make_stack(
     services = _services(conversion, _section(top, "services"), project)
     full = f"{name}_{DEFAULT_NETWORK}"
     for key in sorted(set(networks) - conversion.networks_used):
-        conversion.note(f"network {key} is unused, and is not created")
+        conversion.warn(f"network {key} is unused, and is not created")
     networks.setdefault(DEFAULT_NETWORK, _Object(full, _network(top, full, name, {}, conversion.note)))
     used = [each for key, each in networks.items() if key in conversion.networks_used]
     choices = file_choices(project, conversion.problems)

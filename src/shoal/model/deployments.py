@@ -185,6 +185,8 @@ class LiveRelease(Spec):
     sources: ReleaseSources | None = None
     # the other releases that some services still have after a failure
     partly_live: tuple[LiveRelease, ...] = ()
+    # no deployment of the stack has become live so far
+    has_never_worked: bool = False
 
 
 class ChangesByHand(Spec):
@@ -285,6 +287,8 @@ class Remark(Spec):
     kind: str = "service"
     topic: str = ""
     detail: str = ""
+    # a warning that is only worth saying once; the others are about data that isn't where the files expect it
+    is_advice: bool = False
 
     @property
     def sentence(self) -> str:

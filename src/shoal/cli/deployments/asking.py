@@ -47,4 +47,4 @@ def _warn_of_news(plan: Plan) -> None:
     draft, live = plan.draft, plan.draft.current.live
     warn(plan, (remark for remark in plan.findings.warnings if is_new(remark.sentence, live)))
     if not all(is_new(warning, live) for warning in draft.lasting_warnings):
-        click.echo(f"Some remarks on deployment {live.number} still hold; `shoal stack plan` shows them.")
+        click.echo(f"Some earlier remarks still hold; `shoal stack plan {draft.desired.name}` shows them.", err=True)

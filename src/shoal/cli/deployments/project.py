@@ -35,7 +35,7 @@ from shoal.client.parallel import in_parallel
 from shoal.compose.builds import ImageBuild
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
-from shoal.lib.json_types import Json
+from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.status.kinds import RELEASE
 
 MIN_SUBJECT_CHARACTERS, SUBJECT_CHARACTERS = 8, 40
@@ -139,7 +139,7 @@ def _follow(sent: Sent, last_number: int, given: Json) -> Json:
 
 
 def _print_remarks(plan: Plan, deployment: Json) -> None:
-    """Print what the verdict leaves out. Risks stay in `status`, except those of new services."""
+    """Print what the verdict leaves out. Risks stay in `status`, unless they may be news."""
     current, stack = plan.draft.current, plan.draft.desired.name
     notes, found = in_parallel(
         partial(remarks_of_tasks, current.client, stack, plan.written, deployment),
@@ -147,10 +147,26 @@ def _print_remarks(plan: Plan, deployment: Json) -> None:
     )
     for note in notes:
         say(note)
-    new = plan.written.keys() - current.by_kind["service"].keys()
+    new = _services_with_new_risks(plan)
     told = {*deployment["Down"], (deployment["Failure"] or {}).get("Service")}
     alerts = [alert for alert in found["Alerts"] if alert["Kind"] != RELEASE and alert["Subject"] not in told]
     risks = []
     if not deployment["Failure"]:
         risks = [risk for risk in found["Risks"] if new.intersection(risk["Services"])]
     print_findings({"Alerts": alerts, "Risks": risks}, quiet=False)
+
+
+def _services_with_new_risks(plan: Plan) -> set[str]:
+    """Return those that are new or get a mount. A failure prints no risks, so the first success has all."""
+    current = plan.draft.current
+    deployed = {} if current.live.has_never_worked else current.by_kind["service"]
+    return {
+        name
+        for name, spec in plan.specs.items()
+        if name not in deployed or _written_paths(spec) - _written_paths(deployed[name]["Spec"])
+    }
+
+
+def _written_paths(spec: ReadOnlyJson) -> set[str]:
+    mounts = spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
+    return {mount["Target"] for mount in mounts if not mount.get("ReadOnly")}

@@ -102,8 +102,8 @@ class Draft(NamedTuple):
 
     @property
     def lasting_warnings(self) -> list[str]:
-        """The warnings about what the files say, which only the first deployment prints."""
-        return [*self.desired.warnings, *(remark.sentence for remark in self.findings.warnings)]
+        """The warnings about what the files say and the swarm's advice, which only the first deployment prints."""
+        return [*self.desired.warnings, *(remark.sentence for remark in self.findings.warnings if remark.is_advice)]
 
     @property
     def is_refused(self) -> bool:

@@ -6,6 +6,7 @@ A warning that comes with every deployment teaches people to overlook the next o
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Iterable
 
 import click
@@ -14,10 +15,12 @@ from shoal.compose.problems import without_repeats
 from shoal.model.deployments import LiveRelease
 
 DIGEST_CHARACTERS = 12
+_FILE_AND_LINE = re.compile(r"^[^:]+:[0-9]+: ")
 
 
 def digest_of(warning: str) -> str:
-    return hashlib.sha256(warning.encode(errors="replace")).hexdigest()[:DIGEST_CHARACTERS]
+    """A warning stays the same if its line shifts, or another checkout has another path to its file."""
+    return hashlib.sha256(_FILE_AND_LINE.sub("", warning).encode(errors="replace")).hexdigest()[:DIGEST_CHARACTERS]
 
 
 def is_new(warning: str, live: LiveRelease) -> bool:

@@ -79,6 +79,7 @@ def _release(live: StackDeployment, heads: Sequence[DeploymentHead]) -> LiveRele
         members=live.members,
         origin=live.origin,
         sources=live.sources,
+        has_never_worked=not any(head.state.was_live for head in heads),
     )
 
 

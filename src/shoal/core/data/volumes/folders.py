@@ -390,13 +390,12 @@ class Folders:
                 shared |= memory_volumes(other) & in_memory
         if shared:
             name = min(shared)
-            self._warn(
-                spec,
+            text = (
                 f"all its replicas run on the one node that has volume {name}, and stop if that node fails; "
                 f"to use several nodes, keep these files in object or network storage, or set the label "
-                f"{STATEFUL}=false for a separate copy on each node",
-                name,
+                f"{STATEFUL}=false for a separate copy on each node"
             )
+            self.warnings.append(Remark(name=spec.name, text=text, topic="mount", detail=name, is_advice=True))
 
     def _warn_of_split_volumes(self, spec: ServiceSpec) -> None:
         """Say that replicas on several nodes won't see what another service has in the same volume."""

@@ -113,7 +113,7 @@ def _judge_changes(
     obstacles: list[Remark] = []
     warnings = list(proxy_remarks(view, request.services))
     for name, difference in _changed_networks(view, request):
-        remark = Remark(kind="network", name=name, text=difference.text)
+        remark = Remark(kind="network", name=name, text=difference.text, is_advice=not difference.is_refused)
         (obstacles if difference.is_refused else warnings).append(remark)
     for conflict in volume_conflicts(view, request.services, volumes):
         remark = Remark(kind="volume", name=conflict.volume, text=conflict.text)
