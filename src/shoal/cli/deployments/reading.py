@@ -145,15 +145,8 @@ def _adapted_to_swarm(request: Request) -> Draft:
     shows_all_warnings = request.is_dry_run or bool(problems.messages)
     if shows_all_warnings:
         print_warning_lines(desired.warnings)
-    announce_stored(project)
-    if len(project.files) > len(options.selection.compose_files):
-        click.echo(f"Reading {', '.join(project.files)}")
-    if options.allows_commands is None or problems.messages:
-        desired = with_deployed_values(desired)
-    else:
-        ask = says_yes if has_person() else None
-        desired = with_command_outputs(desired, ask, is_allowed=options.allows_commands)
-    desired, invalid = split_invalid(desired)
+    _announce_files(project, options)
+    desired, invalid = split_invalid(_with_secret_values(desired, options, problems))
     wishes = read_image_wishes(project, desired, options.building, problems)
     try:
         current = CurrentStack(connect(), desired)
@@ -204,6 +197,18 @@ def _adapted_to_swarm(request: Request) -> Draft:
         mount_obstacles=obstacles,
         private_file_warnings=warnings,
     )
+
+
+def _announce_files(project: Project, options: StackOptions) -> None:
+    announce_stored(project)
+    if len(project.files) > len(options.selection.compose_files):
+        click.echo(f"Reading {', '.join(project.files)}")
+
+
+def _with_secret_values(stack: Stack, options: StackOptions, problems: Problems) -> Stack:
+    if options.allows_commands is None or problems.messages:
+        return with_deployed_values(stack)
+    return with_command_outputs(stack, says_yes if has_person() else None, is_allowed=options.allows_commands)
 
 
 def _compare_with_live_release(draft: Draft, request: Request) -> ComparisonOutcome:
