@@ -22,7 +22,7 @@ TOLERANCE = 0.02
 # in a real daemon: about a fifth more than it takes, since a busy machine splits and repeats some work
 MAX_CALLS_PER_CREATION = 1_300
 MAX_CALLS_PER_START = 5_200
-IDLE_SAMPLE_SECONDS = 1.0
+IDLE_SAMPLE_CALLS = 500
 
 
 def movements(stored: dict, counted: dict) -> list[str]:
@@ -71,7 +71,7 @@ def test_a_real_daemon_stays_within_its_limits(tmp_path):
 
         def calls_per_idle_second() -> float:
             began_at, before = time.monotonic(), total()
-            time.sleep(IDLE_SAMPLE_SECONDS)
+            wait_for(lambda: total() - before >= IDLE_SAMPLE_CALLS, "the timers fire")
             return (total() - before) / (time.monotonic() - began_at)
 
         def calls_of(name: str, replicas: int) -> int:
