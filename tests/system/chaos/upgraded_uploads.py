@@ -70,7 +70,13 @@ class UpgradedUploads:
         home = home_of(lab, lab.node("m1"), "store_db")
         other = next(node for node in lab.nodes if node.name != home.name)
         self._do("shoal swarm update --standby")
-        wait_for(lambda: not other.request("GET", "/shoal/standby/switch")[1]["Restarts"], "all has entered", 900)
+
+        def due_restarts() -> list[list[str]] | None:
+            return other.request("GET", "/shoal/standby/switch")[1].get("Restarts")
+
+        # this service of the other project writes to a single file, which no pool can hold
+        wait_for(lambda: due_restarts() == [["wiki_counter"]], "all other data has entered its pool", 900)
+        wait_for(lambda: "it is a single file" in self._do("shoal status --format json || true"), "status names that file")
         wait_for_copy(other, home, time.time_ns(), volumes=4, seconds=PATIENCE_SECONDS, stack="store")
         home.kill()
         wait_until_down(other, home)

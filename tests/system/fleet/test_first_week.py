@@ -50,5 +50,5 @@ def test_ci_deploys_a_private_image_with_a_token(tmp_path):
 
         tasks = host.run("shoal service ps -q shop_web")
         shoal("logout", address)
-        assert f"shoal login {address}" in shoal("deploy", "--allow-commands")
+        assert f"shoal login {address}" in shoal("deploy", "--allow-commands", fails=True)
         assert host.run("shoal service ps -q shop_web") == tasks
