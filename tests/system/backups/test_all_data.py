@@ -107,7 +107,8 @@ def test_folders_and_anonymous_volumes(tmp_path: Path) -> None:
         assert (on_worker / uploads.name / "row").exists()
         assert [each.parent.name.partition("-")[0] for each in project.glob("*/row")] == ["up, loads.old"]
         assert [each.name for each in shared.iterdir()] == ["row"]
-        m1.shoal(*deployment)
+        # the file lacks the check that was added by hand
+        m1.shoal(*deployment, "--accept-losses")
         assert not uploads.exists()
 
         shutil.rmtree(on_worker / uploads.name)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from shoal.lab.lab import Lab
 from tests.system.debian_images import SEARCH_PATH, root_filesystem
+from tests.system.releases import upgrade
 from tests.system.services.test_uploads import IMAGES, PACKAGES, copy_example
 from tests.system.standby.copies import home_of, wait_for_copy, wait_until_down
 from tests.waiting import wait_for
@@ -76,7 +77,9 @@ class UpgradedUploads:
 
         # this service of the other project writes to a single file, which no pool can hold
         wait_for(lambda: due_restarts() == [["wiki_counter"]], "all other data has entered its pool", 900)
-        wait_for(lambda: "it is a single file" in self._do("shoal status --format json || true"), "status names that file")
+        wait_for(
+            lambda: "it is a single file" in self._do("shoal status --format json || true"), "status names that file"
+        )
         wait_for_copy(other, home, time.time_ns(), volumes=4, seconds=PATIENCE_SECONDS, stack="store")
         home.kill()
         wait_until_down(other, home)
@@ -84,6 +87,7 @@ class UpgradedUploads:
         answer = other.shoal("node", "failover", "--accept-losses", home.name, check=False, timeout=PATIENCE_SECONDS)
         assert "Restored" in answer.stdout, answer.stderr
         assert home_of(lab, other, "store_db").name != home.name
-        home.start()
+        # by itself, the lab would start the previous release
+        upgrade(lab, home)
         self._do("within 120 all_nodes_are_ready && within 120 visit store.localhost /orders")
         self.check()
