@@ -161,7 +161,8 @@ def test_no_row_is_lost_and_no_task_is_replaced(tmp_path: Path) -> None:
         project = UpgradedProject(swarm.do, stage.shell.directory)
         fill(swarm)
         project.create()
-        held.enter_context(recipe_database(stage, source_of(PREVIOUS, tmp_path)))
+        recipe = held.enter_context(contextlib.ExitStack())
+        recipe.enter_context(recipe_database(stage, source_of(PREVIOUS, tmp_path)))
         uploads = UpgradedUploads(swarm.do, stage.shell.directory, stage.lab)
         uploads.create()
         swarm.await_orders()
@@ -208,5 +209,7 @@ def test_no_row_is_lost_and_no_task_is_replaced(tmp_path: Path) -> None:
         failed = [str(each) for each in swarm.unexcused_failures(began)]
         assert not failed, "\n".join([*stage.shell.transcript, *failed])
 
+        # its database must not have restarted so far, but does so when it enters a pool
+        recipe.close()
         uploads.fail_over()
         assert acknowledged <= set(json.loads(swarm.do("within 120 list_orders")))
