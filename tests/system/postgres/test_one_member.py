@@ -108,7 +108,7 @@ def test_settings_change_and_wrong_ones_change_nothing(site):
     site.do(site.deployment("tuned", options, **service) + " --build")
     # only files with a relative path are sent
     site.do('COMPOSE_PROJECT_NAME=tuned shoal stack config -c tuned.yaml | sed "s#$PWD/init#./init#" >plain.yaml')
-    site.do("shoal stack deploy --wait -c plain.yaml tuned")
+    site.do("mv plain.yaml tuned.yaml; shoal stack deploy --wait -c tuned.yaml tuned")
     assert site.sql("tuned", STARTED) == started
 
     site.do(r"""printf '%s\n' "it's \\ :new" >db_password""")
