@@ -3,6 +3,8 @@
 NAMESPACE_LABEL = "com.docker.stack.namespace"
 # which part of a recipe a service is, and the value for the part that has the data
 RECIPE_LABEL, RECIPE_MEMBER = "io.shoal.recipe", "member"
+# where a member mounts the volume whose data it imports
+RECIPE_IMPORT_PATH = "/imported"
 IMAGE_LABEL = "com.docker.stack.image"
 # of a step of `pre_start`: the full name of its service
 STEP_LABEL = "io.shoal.pre-start"

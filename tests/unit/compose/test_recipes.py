@@ -11,7 +11,11 @@ from shoal.compose.output import project_text
 from shoal.compose.recipes.expansion import with_recipes
 from shoal.compose.recipes.postgres import LEFT_OUT_LABEL
 from shoal.compose.stack import make_stack
+from shoal.core.effects.mounts import mount_effects
+from shoal.core.effects.release import Release
 from shoal.errors import InvalidArgument
+from shoal.language.golang_json import decode_body
+from shoal.model.specs import ServiceSpec
 from shoal.recipes.postgres.records import Settings, Wish
 from tests.unit.compose.files import Files
 
@@ -92,6 +96,22 @@ networks: {back: {internal: true}}
 def test_the_former_volume_is_mounted_for_the_import(mount):
     mounts = container(recipe_file({"import": "volume"}, volumes=[mount, "/scratch"]))["Mounts"]
     assert [each["Target"] for each in mounts if each.get("Source") == "st_data"] == ["/imported"]
+
+
+def test_an_import_loses_no_data_at_its_start_or_end():
+    def losses(*texts):
+        releases = (
+            Release({"st_db": decode_body(json.dumps(stack_of(text)[1].services["st_db"]).encode(), ServiceSpec)})
+            for text in texts
+        )
+        return [effect.text for effect in mount_effects(*releases) if effect.loss]
+
+    volumes = [f"data:{DATA}"]
+    plain = json.dumps({"services": {"db": {"image": "postgres", "volumes": volumes}}, "volumes": {"data": {}}})
+    importing, without_import = recipe_file({"import": "volume"}, volumes=volumes), recipe_file(volumes=volumes)
+    assert losses(plain, importing) == losses(importing, without_import) == []
+    assert losses(plain, without_import)
+    assert losses(importing, plain)
 
 
 @pytest.mark.parametrize(

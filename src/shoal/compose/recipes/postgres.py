@@ -14,7 +14,7 @@ from shoal.compose.object_names import declared_name
 from shoal.compose.recipes.earlier_images import check_command
 from shoal.compose.recipes.postgres_options import Options, read_options
 from shoal.language.host_paths import is_within
-from shoal.language.stack_labels import RECIPE_LABEL, RECIPE_MEMBER
+from shoal.language.stack_labels import RECIPE_IMPORT_PATH, RECIPE_LABEL, RECIPE_MEMBER
 from shoal.lib.json_types import Json
 from shoal.recipes.postgres.records import ROLE_FILE_PREFIX
 
@@ -196,7 +196,7 @@ class PostgresRecipe:
             names = " and ".join(sorted(sources))
             raise self._options.fields["import"].error(f"{names} may have the data; name its folder in PGDATA")
         # it is only read, but a task that couldn't write to it wouldn't stay on its node
-        return [*mounts, f"{self._former_source()}:/imported"]
+        return [*mounts, f"{self._former_source()}:{RECIPE_IMPORT_PATH}"]
 
     def _job(self, role: str, labels: Json) -> Json:
         task = self._task(role, labels)

@@ -11,7 +11,7 @@ from shoal.core.services.database_images import image_name_of
 from shoal.core.services.kept_mounts import is_unnamed, mount_at
 from shoal.core.tasks.data_texts import source_text
 from shoal.language.host_paths import mount_point
-from shoal.language.stack_labels import STEP_LABEL
+from shoal.language.stack_labels import RECIPE_IMPORT_PATH, RECIPE_LABEL, RECIPE_MEMBER, STEP_LABEL
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
 from shoal.model.specs import ServiceSpec
@@ -28,7 +28,7 @@ def mount_effects(live: Release, wanted: Release) -> Iterator[Effect]:
             # a step of `pre_start` only has the mounts of its service
             continue
         if name in sources:
-            remaining = set(sources[name].items())
+            remaining = set(sources[name].items()) | _imported_mounts(spec, wanted.specs[name])
         else:
             remaining = of_new_services | _left_to_others(spec, sources, of_new_services)
         for mount in filter(may_hold_data, all_mounts(spec)):
@@ -53,6 +53,14 @@ def _is_handed_on(mount: Mount, wanted: ServiceSpec | None) -> bool:
     heir = mount_at(wanted, mount.target)
     is_named = heir is not None and heir.kept is not None and heir.kept.former_name == mount.source
     return is_named or is_replaceable(wanted, mount.target)
+
+
+def _imported_mounts(live: ServiceSpec, wanted: ServiceSpec) -> set[tuple[str, str]]:
+    """Return the mounts of a live service whose data a recipe is about to import, or has imported."""
+    if wanted.labels.get(RECIPE_LABEL) != RECIPE_MEMBER:
+        return set()
+    imported = {_sources_by_target(spec).get(RECIPE_IMPORT_PATH) for spec in (live, wanted)}
+    return {(target, source) for target, source in _sources_by_target(live).items() if source in imported}
 
 
 def _left_to_others(
