@@ -23,7 +23,7 @@ from shoal.lib.rootless import is_rootless
 # - nodatasum: a writer with O_DIRECT, such as InnoDB, can leave wrong checksums before Linux 6.15, which fail reads.
 # - nodiscard: a discard would give the reserved space back to the host.
 MOUNT_OPTIONS = "noatime,nodatasum,nodiscard"
-# the daemon's watch and the leader's requests both mount and grow the pool
+# the daemon's watch and the leader's requests both mount, measure, grow and remove the pool
 _changing = threading.RLock()
 
 
@@ -100,11 +100,11 @@ class PoolFile:
             run("losetup", "--detach", device)
 
     def space(self) -> PoolSpace:
-        """Measure a pool that is mounted."""
-        device = self._device()
-        (filesystem,) = (path.parents[1] for path in Path("/sys/fs/btrfs").glob(f"*/devices/{device.name}"))
-        allocated_bytes = sum(int(file.read_text()) for file in filesystem.glob("allocation/*/disk_total"))
-        usage = shutil.disk_usage(self._places.mount)
+        with _changing:
+            device = self._device()
+            (filesystem,) = (path.parents[1] for path in Path("/sys/fs/btrfs").glob(f"*/devices/{device.name}"))
+            allocated_bytes = sum(int(file.read_text()) for file in filesystem.glob("allocation/*/disk_total"))
+            usage = shutil.disk_usage(self._places.mount)
         return PoolSpace(
             unallocated_bytes=usage.total - allocated_bytes,
             free_bytes=usage.free,
@@ -138,8 +138,10 @@ class PoolFile:
             remove_tree(self._places.root)
 
     def _device(self) -> Path:
-        wanted = str(self._places.mount.resolve())
-        return Path(source_of_mount(wanted, read_mountinfo()))
+        source = source_of_mount(str(self._places.mount.resolve()), read_mountinfo())
+        if not source:
+            raise Conflict(f"the pool of {socket.gethostname()} isn't mounted: see shoal status")
+        return Path(source)
 
     def _host_free_bytes(self) -> int:
         return shutil.disk_usage(self._places.data_root).free

@@ -26,8 +26,10 @@ async def watch_pool(places: PoolPlaces) -> None:
         try:
             await in_own_thread(_check, places)
         except (ShoalError, OSError) as error:
-            _log.error("cannot look after the pool", reason=str(error))
-            await asyncio.sleep(RETRY_SECONDS)
+            # a pool that has just been removed is no fault
+            if places.exists:
+                _log.error("cannot look after the pool", reason=str(error))
+                await asyncio.sleep(RETRY_SECONDS)
         await asyncio.sleep(CHECK_SECONDS)
 
 
