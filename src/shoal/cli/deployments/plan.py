@@ -149,4 +149,4 @@ def _findings(draft: Draft, answer: ReleasePlan, changes: Iterable[PlannedChange
     findings = draft.findings.without(unchanged)
     # the refusals would repeat the obstacles, with less advice
     obstacles = [*findings.obstacles, *draft.mount_obstacles] or answer.refusals
-    return findings._replace(obstacles=obstacles, warnings=[*findings.warnings, *draft.delivery_warnings])
+    return findings._replace(obstacles=obstacles, warnings=[*findings.warnings, *draft.writable.warnings])

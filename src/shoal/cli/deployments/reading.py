@@ -70,8 +70,7 @@ def _check_options(options: StackOptions) -> None:
 class Draft(NamedTuple):
     """A stack as it would be deployed, before anything is built or sent.
 
-    `removed`: the services to prune. `mount_obstacles`: they keep files from being sent. `private_file_warnings`: about
-    files that git ignores.
+    `removed`: the services to prune. `mount_obstacles`: they keep files from being sent.
     """
 
     request: Request
@@ -86,7 +85,6 @@ class Draft(NamedTuple):
     uploads: Sequence[Upload]
     mounts: Mapping[str, MountContent]
     mount_obstacles: Sequence[Remark]
-    private_file_warnings: Sequence[Remark]
     comparison: ComparisonOutcome = ComparisonOutcome(None)
 
     @property
@@ -94,11 +92,6 @@ class Draft(NamedTuple):
         """The effects that the leader can't find."""
         losses = self.comparison.losses if self.request.changes_services else ()
         return [*dict.fromkeys(losses), *self.writable.conflicts]
-
-    @property
-    def delivery_warnings(self) -> list[Remark]:
-        """The warnings about files that the nodes don't get as they are here, which every deployment repeats."""
-        return [*self.private_file_warnings, *self.writable.warnings]
 
     @property
     def lasting_warnings(self) -> list[str]:
@@ -181,21 +174,10 @@ def _adapted_to_swarm(request: Request) -> Draft:
     undecided, warnings = private_file_remarks(
         mounts, deployed_mount_names(current, current.by_kind["service"]), current.live
     )
+    findings = findings._replace(warnings=[*findings.warnings, *warnings])
     obstacles = [*writable.obstacles, *undecided]
     return Draft(
-        request=request,
-        project=project,
-        desired=desired,
-        current=current,
-        findings=findings,
-        images=images,
-        builds=builds,
-        removed=removed,
-        writable=writable,
-        uploads=uploads,
-        mounts=mounts,
-        mount_obstacles=obstacles,
-        private_file_warnings=warnings,
+        request, project, desired, current, findings, images, builds, removed, writable, uploads, mounts, obstacles
     )
 
 
