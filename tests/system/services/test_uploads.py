@@ -16,10 +16,12 @@ import shutil
 import socket
 import ssl
 import threading
+import time
 from pathlib import Path
 
 import pytest
 
+from shoal.lab.node import LabNode
 from shoal.network.kernel import namespace
 from tests.doubles.buildkit import path_with_buildkitd
 from tests.system.daemon import REPOSITORY, write_shoal_program
@@ -49,6 +51,7 @@ class Customer:
     def __init__(self, node) -> None:
         self.node, self.files, self.failures = node, {}, []
         self._numbers = itertools.count(1)
+        self._acknowledged_at_ns = {}
 
     def ask(self, path: str, body: bytes | None = None) -> tuple[int, bytes]:
         with contextlib.ExitStack() as stack:
@@ -70,15 +73,23 @@ class Customer:
             except (OSError, http.client.HTTPException) as error:
                 return 0, repr(error).encode()
 
-    def order(self) -> None:
+    def order(self) -> bool:
         number = next(self._numbers)
         content = f"order {number}\n".encode() * 1000
         head = f'--B\r\nContent-Disposition: form-data; name="file"; filename="order-{number}.txt"\r\n\r\n'
         status, answer = self.ask("/orders", head.encode() + content + b"\r\n--B--\r\n")
         if status == 200:
-            self.files[json.loads(answer)["file"]] = content
+            address = json.loads(answer)["file"]
+            self.files[address] = content
+            self._acknowledged_at_ns[address] = time.time_ns()
         else:
             self.failures.append((status, answer[:200]))
+        return status == 200
+
+    def forget_orders_after(self, moment_ns: int) -> None:
+        self.files = {
+            address: content for address, content in self.files.items() if self._acknowledged_at_ns[address] < moment_ns
+        }
 
     @contextlib.contextmanager
     def ordering(self):
@@ -118,15 +129,19 @@ def copy_example(directory: Path) -> None:
     write_shoal_program(directory / "bin")
 
 
+def import_images(node: LabNode) -> None:
+    for name, settings in IMAGES.items():
+        changes = (word for setting in (SEARCH_PATH, *settings) for word in ("--change", setting))
+        node.docker("import", *changes, str(root_filesystem(PACKAGES)), name)
+
+
 def test_no_order_or_upload_is_lost_and_no_request_fails(tmp_path: Path) -> None:
     project, views = tmp_path / "shop", tmp_path / "shop" / "shop" / "views.py"
     copy_example(project)
     deploying, releasing, backing_up, restoring = blocks(PAGE)
     with running_lab(managers=1, workers=2, environment={"PATH": path_with_buildkitd(tmp_path)}) as lab:
         manager = lab.node("m1")
-        for name, settings in IMAGES.items():
-            changes = (word for setting in (SEARCH_PATH, *settings) for word in ("--change", setting))
-            manager.docker("import", *changes, str(root_filesystem(PACKAGES)), name)
+        import_images(manager)
         customer = Customer(manager)
 
         def run(block: str) -> None:
