@@ -102,6 +102,6 @@ def print_automatic_failover(labels: Mapping[str, str]) -> None:
     duration = f"{STANDBY_FAILOVER.of(labels) / SECOND_NS:g}s"
     click.echo(
         f"A node that reaches neither a leader nor its standby node for {duration} stops its services with data, "
-        "and is then failed over.\nA dead host loses the writes of up to 15 seconds. One that is cut off, or whose "
-        f"shoald has stopped, also loses those of these {duration}."
+        "and is then failed over.\nA dead host loses the writes of up to 15 seconds, or of up to a minute right after "
+        f"a burst of writes. One that is cut off, or whose shoald has stopped, also loses those of these {duration}."
     )
