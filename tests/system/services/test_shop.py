@@ -60,7 +60,8 @@ class Shop:
 
     def deploy(self, check: bool = True) -> subprocess.CompletedProcess[str]:
         words = ("stack", "deploy", "-c", str(self.file), "--wait", "--timeout", f"{SETTLE_SECONDS}s", "shop")
-        return self.manager.shoal(*words, check=check, timeout=2 * SETTLE_SECONDS)
+        # from another host, the files would be another sender's, and a script may not replace those outside git
+        return self.lab.node("m1").shoal(*words, check=check, timeout=2 * SETTLE_SECONDS)
 
     def edit(self, name: str, old: str, new: str) -> None:
         text = (self.directory / name).read_text()
@@ -127,6 +128,7 @@ class Shop:
         self.edit("app.py", "import json\n", "import json, payments\n")
         done = self.deploy(check=False)
         assert done.returncode == 1, done.stdout + done.stderr
+        assert "nothing was deployed" not in done.stderr, done.stderr
         wait_for(lambda: not update_state().endswith(("updating", "started")), "the update ends", SETTLE_SECONDS)
         assert update_state() == "rollback_completed", done.stdout + done.stderr
         self.assert_release()

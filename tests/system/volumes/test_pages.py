@@ -23,6 +23,8 @@ pytestmark = pytest.mark.root
 # without a key, so that a row which is loaded twice shows
 INSERT = "'create table if not exists orders (number int); insert into orders values ({})'"
 SELECT = "'select number from orders order by 1'"
+# what the pages set with `service update`; a deployment that lacked it would be refused
+SET_BY_HAND = "services: {db: {deploy: {labels: {shoal.stateful: 'true', shoal.stateful.on-drain: wait}}}}"
 # like the public image, it creates the database and sets the password in an empty data directory
 MARIADB = """
 set -e
@@ -145,7 +147,9 @@ def test_running_moving_and_backing_up_postgresql(tmp_path: Path) -> None:
 
         # what its reader does next
         (tmp_path / "labels.yaml").write_text(printed("back-up-volumes", "yaml")[0])
-        reader.run("shoal stack deploy -c compose.yaml -c labels.yaml --wait shop", "docker service scale shop_db=0")
+        (tmp_path / "kept.yaml").write_text(SET_BY_HAND)
+        reader.run("shoal stack deploy -c compose.yaml -c labels.yaml -c kept.yaml --wait shop")
+        reader.run("docker service scale shop_db=0")
         for node in lab.nodes:
             node.docker("container", "prune", "--force")
             node.docker("volume", "prune", "--all", "--force")
