@@ -38,6 +38,8 @@ WORKERS_USER = "shoal-workers"
 TAG = "shoal"
 # restic keeps trying for many minutes if a server doesn't answer
 OPEN_SECONDS = 30.0
+# The server has answered by then. Making the key takes long on a busy host, and must not be cut short.
+CREATE_SECONDS = 300.0
 MAX_RUN_SECONDS = 12 * 3600.0
 # for removing its lock
 GRACE_SECONDS = 3.0
@@ -94,7 +96,7 @@ class Restic:
                 raise NotFound(f"there is no repository at {address}: check RESTIC_REPOSITORY, or make a first backup")
             if self._repository.ambiguity:
                 raise Conflict(self._repository.ambiguity)
-            ended = await self._run(["init"], timeout_seconds=OPEN_SECONDS)
+            ended = await self._run(["init"], timeout_seconds=CREATE_SECONDS)
             ended = ended if ended.code else await self._read_config()
         if ended.code or not (found := re.search(rb'"id": *"([0-9a-f]+)"', ended.output)):
             raise Conflict(f"cannot open the repository {address}; check its address and keys: {ended.message}")
