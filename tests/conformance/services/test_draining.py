@@ -29,15 +29,32 @@ def begin_slow_request(daemon, seconds=10):
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
-@pytest.mark.parametrize(("label", "answer"), [("shoal.drain=5s", "done"), ("shoal.drain=0", "")])
-def test_a_request_under_way_is_answered_before_its_task_stops(daemon, docker, label, answer):
-    create(docker, "--label", label, "busybox", "sh", "-c", SLOW + SERVE)
+def scale_down_during_a_request(daemon, docker, label):
+    """Return the container, and the request, which ends once the container has the file /answer."""
+    waiting = SLOW.replace("sleep 1", "until [ -e /answer ]; do sleep 0.1; done")
+    create(docker, "--label", label, "busybox", "sh", "-c", waiting + SERVE)
     container = docker("ps", "-q").strip()
-    asked = begin_slow_request(daemon)
-    wait_for(lambda: "slow" in docker("exec", container, "ps", check=False), "it is at work")
+    asked = begin_slow_request(daemon, seconds=99)
+    wait_for(lambda: "{slow}" in docker("exec", container, "ps", check=False), "it is at work")
     docker("service", "scale", "-d", "web=0")
-    said = asked.communicate()[0]
-    assert (said.strip() == "done") == bool(answer), said
+    return container, asked
+
+
+def test_a_request_under_way_is_answered_before_its_task_stops(daemon, docker):
+    container, asked = scale_down_during_a_request(daemon, docker, "shoal.drain=1h")
+    with pytest.raises(subprocess.TimeoutExpired):
+        asked.wait(1)
+    docker("exec", container, "touch", "/answer", check=False)
+    assert asked.communicate()[0].strip() == "done"
+
+
+def test_without_draining_a_task_stops_during_its_request(daemon, docker):
+    _, asked = scale_down_during_a_request(daemon, docker, "shoal.drain=0")
+    with asked:
+        try:
+            wait_for(lambda: not docker("ps", "-q").strip(), "it has stopped")
+        finally:
+            asked.kill()
 
 
 def test_a_changed_limit_applies_to_running_and_to_draining_tasks(daemon, docker):
