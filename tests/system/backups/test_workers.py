@@ -85,7 +85,8 @@ def test_earlier_states_lose_their_passphrases_before_a_worker_is_admitted(lab: 
     create_repository(m1, "earlier", repository, PASSWORD)
     m1.shoal("swarm", "update", "--backup-repository", "earlier", "--backup-keep", "5")
     m1.shoal("volume", "backup", "--swarm")
-    (newest,) = json.loads(restic(repository, PASSWORD, "snapshots", "--json"))
+    # the new secret has caused a backup too, unless the command came first
+    newest = json.loads(restic(repository, PASSWORD, "snapshots", "--json"))[-1]
     (data / "passphrase").write_text("the password of that time")
     m1.shoal("swarm", "backup", "--passphrase-file", str(data / "passphrase"), str(data / "swarm.backup"))
     like_newest = (f"--host={newest['hostname']}", f"--tag={','.join(newest['tags'])}")
