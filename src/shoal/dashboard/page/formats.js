@@ -17,7 +17,9 @@ export function dateTime(date) {
 export function age(time) {
   const minutes = (new Date(time) - Date.now()) / 60000;
   const [size, unit] = [[1440, "day"], [60, "hour"], [1, "minute"]].find(([each]) => Math.abs(minutes) >= 2 * each) ?? [1 / 60, "second"];
-  return new Intl.RelativeTimeFormat(navigator.language).format(Math.trunc(minutes / size), unit);
+  // -0 is "0 seconds ago", and 0 would be "in 0 seconds"
+  const count = Math.trunc(minutes / size) || -0;
+  return new Intl.RelativeTimeFormat(navigator.language).format(count, unit);
 }
 
 export function bytes(size) {
