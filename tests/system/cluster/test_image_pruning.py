@@ -19,7 +19,7 @@ from tests.system.registry import ImageDirectory, layer_tar, registry
 from tests.system.swarm import get, init_swarm, running
 from tests.waiting import wait_for
 
-# A pull can take the last megabytes before the collection that it sets off, and the node may look just then.
+# A pull can take the last megabytes before it makes room, and the node may look just then.
 pytestmark = [pytest.mark.root, pytest.mark.logs_errors("filesystem accepts no more writes")]
 
 RELEASE_BYTES = 3_000_000
@@ -27,11 +27,11 @@ QUICK_UPDATE = {"Parallelism": 1, "Monitor": 10_000_000, "Order": "start-first"}
 
 
 @contextlib.contextmanager
-def daemon_with_small_image_root(*flags: str) -> Iterator[RunningDaemon]:
+def daemon_with_small_image_root(*flags: str, size_mb: int = 56) -> Iterator[RunningDaemon]:
     with running_daemon("--image-gc-min-age=0s", *flags) as daemon:
         daemon.stop()
         root = str(daemon.data_root / "images")
-        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=56m", "small", root], check=True)
+        subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size_mb}m", "small", root], check=True)
         try:
             daemon.start()
             init_swarm(daemon)
@@ -76,7 +76,8 @@ class Releases:
 
 @pytest.mark.parametrize("count", [18, 50])
 def test_releases_do_not_fill_the_disk_and_the_last_ten_can_return(tmp_path: Path, count: int) -> None:
-    with daemon_with_small_image_root() as daemon:
+    # A pull that lacks space removes the images of older releases, so it needs room while a collection is late.
+    with daemon_with_small_image_root("--image-gc-high=60", "--image-gc-low=56", size_mb=80) as daemon:
         with registry(tmp_path, netns=daemon.netns) as address:
             releases = Releases(daemon, tmp_path, address)
             mine = releases.publish(1000, 1000)
@@ -85,7 +86,7 @@ def test_releases_do_not_fill_the_disk_and_the_last_ten_can_return(tmp_path: Pat
             for number in range(1, count + 1):
                 releases.deploy(number)
         root = str(daemon.data_root / "images")
-        wait_for(lambda: disk_use_of(root).percent <= 85, "the disk is below its threshold")
+        wait_for(lambda: disk_use_of(root).percent <= 60, "the disk is below its threshold")
         print(f"after {count} releases the disk is {disk_use_of(root).percent:.0f}% full")
         assert "removed an image that no revision needs" in daemon.log()
         assert "could not pull" not in daemon.log()
