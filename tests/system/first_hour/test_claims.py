@@ -20,7 +20,14 @@ from tests.doubles.buildkit import path_with_buildkitd
 from tests.system.dashboard.browser import Page, environment, open_browser, running_dashboard
 from tests.system.lab import running_lab
 from tests.system.services.test_uploads import SETTLE_SECONDS, Customer, copy_example, import_images
-from tests.system.standby.copies import copy_of, home_of, needs_btrfs, wait_for_copy, wait_until_down
+from tests.system.standby.copies import (
+    copy_of,
+    fails_over_by_itself,
+    home_of,
+    needs_btrfs,
+    wait_for_copy,
+    wait_until_down,
+)
 from tests.system.swarm import get
 from tests.system.volumes.test_shop_data import run_block
 from tests.waiting import wait_for
@@ -96,11 +103,6 @@ def test_the_dashboard_shows_it(lab: Lab) -> None:
         page.find(".jobs", "report")
         page.find("main", "uploads")
         assert page.errors() == []
-
-
-def fails_over_by_itself(manager: LabNode) -> bool:
-    lost = [item for host in get(manager, "/shoal/host-failures") for item in host["Loses"]]
-    return any(item["Standby"] and item["Standby"]["IsAutomatic"] for item in lost)
 
 
 @needs_btrfs

@@ -36,6 +36,11 @@ def wait_for_copy(
     return wait_for(fresh, f"{node.name} has a fresh standby copy", seconds)
 
 
+def fails_over_by_itself(manager: LabNode) -> bool:
+    lost = [item for host in get(manager, "/shoal/host-failures") for item in host["Loses"]]
+    return any(item["Standby"] and item["Standby"]["IsAutomatic"] for item in lost)
+
+
 def running_tasks(manager: LabNode, service: str) -> list[dict]:
     service_id = get(manager, f"/services/{service}")["ID"]
     tasks = (task for task in get(manager, "/tasks") if task["ServiceID"] == service_id)

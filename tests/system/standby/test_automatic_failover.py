@@ -11,7 +11,7 @@ import pytest
 from shoal.lib.units import parse_time_ns
 from tests.system.lab import running_lab
 from tests.system.releases import all_are_well
-from tests.system.standby.copies import home_of, needs_btrfs, running_tasks, wait_for_copy
+from tests.system.standby.copies import fails_over_by_itself, home_of, needs_btrfs, running_tasks, wait_for_copy
 from tests.system.swarm import get
 from tests.system.volumes.ledger import files_of
 from tests.waiting import wait_for
@@ -45,11 +45,7 @@ def test_only_a_host_that_is_cut_off_is_stopped_and_failed_over() -> None:
         home, (first,) = lab.node("w1"), running_tasks(m1, "db")
         standby = lab.node(wait_for_copy(m1, home, time.time_ns())["Standby"])
 
-        def is_automatic() -> bool:
-            lost = [item for host in get(standby, "/shoal/host-failures") for item in host["Loses"]]
-            return any(item["Standby"] and item["Standby"]["IsAutomatic"] for item in lost)
-
-        wait_for(is_automatic, "the host has its lease", 60)
+        wait_for(lambda: fails_over_by_itself(standby), "the host has its lease", 60)
 
         # without a majority, the standby node's promise keeps it running, also after a restart of its daemon
         others = [lab.node(name) for name in ("m1", "m2", "m3") if name != standby.name]
@@ -77,7 +73,7 @@ def test_only_a_host_that_is_cut_off_is_stopped_and_failed_over() -> None:
 
         # without the setting, a host that is cut off goes on
         wait_for_copy(standby, standby, time.time_ns())
-        wait_for(is_automatic, "the new home has its lease", 60)
+        wait_for(lambda: fails_over_by_itself(standby), "the new home has its lease", 60)
         standby.shoal("swarm", "update", "--standby", "--standby-failover", "never")
         wait_for(lambda: '"duration_ns"' not in (standby.data_root / "pool/lease.json").read_text(), "no lease", 60)
         lab.partition(standby.name)
