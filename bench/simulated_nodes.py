@@ -127,10 +127,6 @@ class Node:
         opening = OpenSession(
             node_id=self._id,
             description=self._description,
-            takes_overlays=True,
-            takes_path_changes=True,
-            can_omit_heartbeats=True,
-            accepts_any_label=True,
             takes_upkeep=True,
             data_path_digest=self._data_path_digest,
         )

@@ -2,7 +2,6 @@
 
 import enum
 import os
-import re
 import subprocess
 import sys
 
@@ -13,22 +12,25 @@ import pytest
 from tests import interface
 from tests.system.releases import PREVIOUS, extract
 
-# what the predecessor defines, but neither needs from this release nor sends to it
+# what the predecessor defines, but doesn't need from this release
 UNUSED_BY_PREDECESSOR = {
-    "record type=hello",
-    "field type=hello protocol_max",
-    "field type=hello protocol_min",
-    "record type=line-said",
-    "field type=line-said line",
-    "field type=network-acknowledged ingress_version",
-    "field type=network-update ingress",
-    "field type=open-session ingress_version",
+    "field CertificateCall feature_level",
+    "field JoinGroupCall feature_level",
+    "field PreviewRequest Stack",
+    "field type=cluster founding_level",
+    "field type=open-session accepts_any_label",
+    "field type=open-session can_omit_heartbeats",
+    "field type=open-session pulls_ahead",
+    "field type=open-session serves_streams",
+    "field type=open-session takes_overlays",
+    "field type=open-session takes_path_changes",
+    "field type=read-logs takes_batches",
+    "field type=receiving takes_ledgers",
+    "field type=save-snapshots is_open",
+    "field type=send-copy with_ledgers",
+    "field type=session-opened takes_paths",
+    "field type=session-opened takes_shutdown",
 }
-# how the predecessor's command writes a deployment, which this release refuses
-STEPS_OF_ITS_DEPLOYMENTS = re.compile(
-    r"(field|record) (DeploymentStart|DeploymentEnd|DeploymentRequest|EndedWrites)\b.*|field \w+ has_shown_effects"
-    r"|route .*(/finish|/outdated-nodes|/sources|(secrets|configs)/\*/restore)|route POST /shoal/stacks/\*/deployments"
-)
 
 
 @pytest.fixture(scope="module")
@@ -53,8 +55,7 @@ def test_nothing_that_the_predecessor_uses_is_gone(today, tmp_path):
     search = "from tests.interface import entries; print(*entries(), sep='\\n')"
     environment = os.environ | {"PYTHONPATH": f"{tmp_path}/src:{interface.LIST.parents[1]}"}
     found = subprocess.check_output([sys.executable, "-c", search], env=environment, text=True)
-    used = {entry for entry in found.splitlines() if not STEPS_OF_ITS_DEPLOYMENTS.fullmatch(entry)}
-    assert used - today == UNUSED_BY_PREDECESSOR
+    assert set(found.splitlines()) - today == UNUSED_BY_PREDECESSOR
 
 
 def fields_of(record):

@@ -123,7 +123,7 @@ class PureSwarm:
             subnets=(subnet,),
             gateways=(subnet.replace("0/", "1/").partition("/")[0],),
         )
-        self.apply(Create(object=Cluster(id="c", founding_level=FEATURE_LEVEL)), Create(object=network))
+        self.apply(Create(object=Cluster(id="c")), Create(object=network))
         for number in range(1, node_count + 1):
             self.add_node(f"n{number}", number)
 

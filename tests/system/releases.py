@@ -18,7 +18,7 @@ from shoal.model.base import replace
 from tests.system.daemon import REPOSITORY
 from tests.system.lab import nodes
 
-PREVIOUS = "5a38c9d6"
+PREVIOUS = "19794036"
 
 
 def extract(revision: str, folder: Path, *paths: str) -> None:
@@ -44,7 +44,7 @@ def source_of(revision: str, folder: Path) -> Path:
 
 
 def shoal_of(source: Path, node: LabNode, *arguments: str) -> str:
-    """Run the command of an earlier release on a node, since only that one deploys to its swarm."""
+    """Run the command of an earlier release on a node."""
     return node.execute("env", f"PYTHONPATH={source}", sys.executable, "-m", "shoal.cli.main", *arguments).stdout
 
 

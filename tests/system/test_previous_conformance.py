@@ -22,10 +22,7 @@ from tests.system.search_path import path_without
 pytestmark = pytest.mark.root
 
 # wrong results and former wordings that those tests expect: the file, what it says, and what is right
-CORRECTIONS: tuple[tuple[str, str, str], ...] = (
-    # a script is refused where it was warned, here of leaving out the live release's Compose file
-    ("services/test_stacks.py", '"--wait", "-c", str(printed)', '"--wait", "--accept-losses", "-c", str(printed)'),
-)
+CORRECTIONS: tuple[tuple[str, str, str], ...] = ()
 
 
 def changed_tests() -> set[str]:

@@ -6,16 +6,12 @@ If there is no leader, the request waits for an election.
 
 from __future__ import annotations
 
-from functools import wraps
-
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
-from shoal.api.requests import IS_FORWARDED, read_view
+from shoal.api.requests import IS_FORWARDED
 from shoal.api.routing import Handler
-from shoal.core.versions import check_upgraded
 from shoal.errors import Conflict, NotLeader
-from shoal.language.predecessor import OLD_COMMAND
 from shoal.language.stack_labels import CHECKED_DEPLOYMENT, DEPLOYMENT_HEADER
 
 LEADER_HANDLERS: web.AppKey[set[Handler]] = web.AppKey("shoal_leader_handlers")
@@ -27,19 +23,9 @@ async def route_to_leader(request: web.Request, handler: Handler) -> web.StreamR
     if request.match_info.handler not in request.app[LEADER_HANDLERS]:
         return await handler(request)
     if request.headers.get(DEPLOYMENT_HEADER, "").startswith(CHECKED_DEPLOYMENT):
-        raise Conflict(OLD_COMMAND)
+        # a client must not pass a single write off as part of a deployment that the leader has checked
+        raise Conflict(f"only the leader may mark a write as checked: leave the header {DEPLOYMENT_HEADER} out")
     return await run_on_leader(request, handler)
-
-
-def on_upgraded_leader(handler: Handler) -> Handler:
-    """Return a handler for the leader that waits for the end of an upgrade. A leader of 0.8 wouldn't refuse itself."""
-
-    @wraps(handler)
-    async def handle(request: web.Request) -> web.StreamResponse:
-        check_upgraded(await read_view(request))
-        return await run_on_leader(request, handler)
-
-    return handle
 
 
 async def run_on_leader(request: web.Request, handler: Handler) -> web.StreamResponse:

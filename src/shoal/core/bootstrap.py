@@ -132,7 +132,6 @@ def first_actions(
         root_ca=root,
         join_tokens=tokens,
         feature_level=FEATURE_LEVEL,
-        founding_level=FEATURE_LEVEL,
         default_address_pool=pools,
         subnet_size=request.subnet_size or DEFAULT_SUBNET_SIZE,
         stateful_by_default=True,

@@ -17,7 +17,7 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from shoal.client.connection import Client, RemoteError, UnknownRequest
+from shoal.client.connection import Client, RemoteError
 from shoal.dashboard.actions import ACTIONS, COMMAND_SECONDS, LAB_ACTIONS, Action, fill
 from shoal.dashboard.details import service_details, service_tasks, volume_snapshots
 from shoal.dashboard.log_stream import LogChoice, last_lines
@@ -202,8 +202,7 @@ class Dashboard:
         try:
             return web.json_response(await self.feed.ask(read), dumps=_compact)
         except RemoteError as error:
-            is_lacking = isinstance(error, UnknownRequest)
-            return web.json_response({"error": error.message, "isLacking": is_lacking}, status=error.http_status)
+            return web.json_response({"error": error.message}, status=error.http_status)
 
     # -- commands
 

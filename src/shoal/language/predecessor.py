@@ -6,11 +6,9 @@ import re
 
 from shoal import __version__
 
-PREDECESSOR = "0.8"
+PREDECESSOR = "0.9"
 # the highest feature level of a log entry that it can apply
-PREDECESSOR_LEVEL = 8
-OLD_COMMAND = f"the command of Shoal {PREDECESSOR} can't deploy to this swarm: upgrade `shoal` to {__version__}"
-OLD_LEADER = f"the swarm's leader runs Shoal {PREDECESSOR}: to deploy, first upgrade every node to {__version__}"
+PREDECESSOR_LEVEL = 9
 
 
 def release_of(version: str) -> tuple[int, ...]:

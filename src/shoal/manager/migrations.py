@@ -17,17 +17,17 @@ async def migrate_at_election(store: Store) -> bool:
     """Rewrite the old shapes, which no loop, session or request may see. Return False if this has to be tried again."""
     for migration in due_at_election(store.view):
         try:
-            await store.batch(migration.plan)
+            await store.batch(migration)
         except (NotLeader, OutOfSequence, Unavailable):
             return False
         except Exception:
             # Every manager would fail alike, and leave the swarm without a leader. The loop tries again, and reports.
-            _log.exception("a migration has failed", migration=migration.plan.__name__)
+            _log.exception("a migration has failed", migration=migration.__name__)
     return True
 
 
 def migrations(store: Store) -> Reconciler:
-    """Finish the list once the swarm is upgraded."""
+    """Store how far the list has got, and repeat a migration that has failed."""
 
     def plan(view: View, _now_ns: int) -> ReconcileResult:
         actions = plan_next_migration(view)

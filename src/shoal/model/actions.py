@@ -24,7 +24,7 @@ from shoal.model.specs import GenericResource
 from shoal.model.states import TaskState
 
 LOG_FORMAT = 1
-# What a manager must know to apply this release's entries (docs/adr/0021). Nodes also report it to a leader of 0.8.
+# What a manager must know to apply this release's entries (docs/adr/0021).
 FEATURE_LEVEL = 8
 # that of an entry in parts, which is the highest that this release knows
 HIGHEST_LEVEL = 9

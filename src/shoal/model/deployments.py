@@ -29,7 +29,7 @@ class ServiceChange(Struct):
 class DeploymentPhase(StrEnum):
     """See the table in core/deployments/phases.py."""
 
-    # only in what Shoal 0.8 has stored, until it is migrated
+    # Never written any more. It stays the default, since the stored records of Shoal 0.8 omit it.
     WRITING = "writing"
     WATCHING = "watching"
     UNDOING = "undoing"
@@ -202,14 +202,14 @@ class TurnRequest(Spec):
     client_id: str = ""
     author: str = ""
     takes_over: bool = False
-    # the command of 0.8 would write the services itself
+    # a leader of 0.9 refuses a command without it
     sends_release: bool = False
 
 
 class TurnAnswer(Spec):
     """`waits_for`: the author of another deployment; empty if the client has the turn. `step`: which of it still runs.
 
-    `last`: the number of the stack's last deployment. `takes_release`: a leader of 0.8 doesn't.
+    `last`: the number of the stack's last deployment. `takes_release`: the command of 0.9 refuses a leader without it.
     """
 
     waits_for: str = ""

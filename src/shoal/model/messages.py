@@ -19,7 +19,7 @@ from shoal.model.volumes.stamps import NodeStamps
 class OpenSession(Struct, tag="open-session"):
     """From the agent: its identity and node.
 
-    A leader of 0.8 needs the flags from `serves_streams` to `accepts_any_label` to be true. `volumes`: see `Node`.
+    `volumes`: see `Node`.
     `takes_upkeep`: it has the part that handles the messages of `model/monitoring.py`. `data_path_digest`: of
     the data path from its last session, which the leader leaves out if it is still the same. `shutdown`: see
     `DescribeNode`. `ended`: tasks that have ended although they are wanted, and must not get traffic again.
@@ -31,12 +31,6 @@ class OpenSession(Struct, tag="open-session"):
 
     node_id: str
     description: NodeDescription
-    serves_streams: bool = False
-    takes_overlays: bool = False
-    pulls_ahead: bool = False
-    takes_path_changes: bool = False
-    can_omit_heartbeats: bool = False
-    accepts_any_label: bool = False
     takes_upkeep: bool = False
     volumes: tuple[str, ...] | None = None
     stamps: NodeStamps | None = None
@@ -53,16 +47,14 @@ class SessionOpened(Struct, tag="session-opened"):
     """From the dispatcher: the session and its heartbeat period in seconds. `NodeChanged` follows.
 
     `wants_heartbeats`: False if the manager asks for a sign of life itself when it has heard nothing for long.
-    `takes_upkeep`: both sides handle the messages of `model/monitoring.py`. A node of 0.8 needs `takes_shutdown` and
-    `takes_paths` to be true. `leads_since_ns`: streams outlast a lost session if the next one has the same value.
+    `takes_upkeep`: both sides handle the messages of `model/monitoring.py`.
+    `leads_since_ns`: streams outlast a lost session if the next one has the same value.
     """
 
     session_id: str
     heartbeat_period_seconds: float
     wants_heartbeats: bool = True
     takes_upkeep: bool = False
-    takes_shutdown: bool = False
-    takes_paths: bool = False
     leads_since_ns: int = 0
 
 

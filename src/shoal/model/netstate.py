@@ -32,8 +32,7 @@ class IngressPort(Struct):
     `affinity`: random (round robin), source (a client address stays with one task) or prefer-local. `policy`: cluster
     (every node answers) or local (only nodes with such tasks, and only with their own). `host_addresses`: the only
     addresses of the nodes on which it answers, if any are named. `other_backends`: tasks of revisions with another
-    target port. Nodes of 0.8 read them from this field. `prefers_near`: each node
-    leaves out the tasks that are much further away than others.
+    target port. `prefers_near`: each node leaves out the tasks that are much further away than others.
     """
 
     protocol: str
@@ -53,7 +52,7 @@ class IngressState(Struct):
 
     `endpoints`: every task with an address in the mesh and a node, even if it gets no new traffic: connections to a
     task that is being stopped survive. `encrypted`: traffic between nodes goes through WireGuard only.
-    `limited_ports`: those with `host_addresses`. Nodes of 0.8 read them from this field.
+    `limited_ports`: a leader of 0.9 puts those with `host_addresses` here.
     `cut_off_tasks`: those of any network that a broken path cuts off from another service. A higher number is worse.
     """
 

@@ -61,8 +61,6 @@ class CertificateCall(Struct):
     token: str = ""
     availability: str = ""
     uses_etcd: bool = False
-    # as in `NodeDescription`
-    feature_level: int = 0
     # the id that a new node asks for
     node_id: str = ""
 
@@ -147,8 +145,6 @@ class JoinGroupCall(Struct):
     raft_id: int
     address: str
     uses_etcd: bool = False
-    # as in `NodeDescription`
-    feature_level: int = 0
 
 
 class JoinGroupResponse(Struct):

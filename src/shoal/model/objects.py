@@ -529,8 +529,6 @@ class Cluster(Struct, tag="cluster"):
     first_vni: int = DEFAULT_FIRST_VNI
     # the highest of any entry so far, which every manager must know
     feature_level: int = 1
-    # the highest level that the version knew which founded the swarm; 0: unknown
-    founding_level: int = 0
     # nodes with an older key for encrypted networks create a new one; the time is when that was last requested
     network_key_generation: int = 0
     network_keys_ordered_at_ns: int = 0

@@ -145,14 +145,10 @@ class InspectContainer(Struct, Call[ContainerFound], tag="inspect-container"):
 
 
 class ReadLogs(Struct, Call[LogBatchReply], tag="read-logs"):
-    """Answered until `Done` by `LogBatchReply`.
-
-    A node of 0.8 needs `takes_batches` to be true.
-    """
+    """Answered until `Done` by `LogBatchReply`."""
 
     task_id: str
     options: LogOptions
-    takes_batches: bool = False
 
 
 class ReadArchivedLogs(Struct, Call[ArchivedLines], tag="read-archived-logs"):

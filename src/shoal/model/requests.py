@@ -65,10 +65,9 @@ class FitRequest(Spec):
 
 
 class PreviewRequest(Spec):
-    """Body of `POST /shoal/stacks/plan`: services that a client may write. Only the command of 0.8 names a `stack`."""
+    """Body of `POST /shoal/stacks/plan`: services that a client may write."""
 
     services: tuple[ServiceSpec, ...] = ()
-    stack: str = ""
 
 
 class RemovalRequest(Spec):

@@ -15,7 +15,6 @@ from typing import Generic, TypeVar, overload
 
 import msgspec
 
-from shoal.core.versions import check_upgraded
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.clock import Clock
 from shoal.lib.locks import SharedLock
@@ -183,7 +182,6 @@ class Store:
                     await self._remove_parts()
             return await self._propose(data)
         encoded_actions = entry_parts.encode_within_limits(actions, MAX_ENTRY_BYTES)
-        check_upgraded(self.view)
         async with self._writing_parts:
             await self._remove_parts()
             for part in entry_parts.plan_parts(encoded_actions):

@@ -17,7 +17,6 @@ from shoal.ca.root import make_request
 from shoal.daemon.host.layout import SwarmMembership
 from shoal.daemon.swarm.credentials import Credentials
 from shoal.daemon.swarm.joining import prepare_founding
-from shoal.model.actions import FEATURE_LEVEL
 from shoal.model.node_port import CertificateCall
 from shoal.model.objects import Node
 from shoal.model.specs import ClusterSpec, DispatcherConfig, InitRequest, RaftConfig
@@ -128,9 +127,7 @@ class FullWorld(World):
         tokens = manager.store.view.cluster().join_tokens
         made = make_request()
         token = tokens.manager if is_manager else tokens.worker
-        answer = await manager.authority.admit(
-            CertificateCall(request=made.request, token=token, feature_level=FEATURE_LEVEL)
-        )
+        answer = await manager.authority.admit(CertificateCall(request=made.request, token=token))
         Credentials(host.layout.certificate_files, host.clock).store(made.key, answer.certificate, answer.root)
         host.layout.write_membership(
             SwarmMembership(

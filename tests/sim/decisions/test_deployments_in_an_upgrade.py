@@ -1,10 +1,11 @@
-"""What the commands and the records of Shoal 0.8 meet, and what can be done in the middle of an upgrade."""
+"""What can be done in the middle of an upgrade, and what becomes of a deployment that Shoal 0.8 has half written."""
 
 import pytest
 
-from shoal.client.connection import Client, RemoteError, UnknownRequest
+from shoal.client.connection import Client, RemoteError
 from shoal.core.deployments.history import change_from, history_of
-from shoal.language.predecessor import OLD_COMMAND, OLD_LEADER
+from shoal.core.migrations.table import PROGRESS, PROGRESS_KEY
+from shoal.language.predecessor import PREDECESSOR
 from shoal.language.stack_labels import DEPLOYMENT_HEADER
 from shoal.manager.migrations import migrate_at_election
 from shoal.model.actions import PatchNode
@@ -13,43 +14,21 @@ from shoal.model.deployments import DEPLOYMENTS, DeploymentState
 from tests.sim.decisions.project import answers, deploy, outcomes, releases_of, service, site
 
 
-def test_stacks_wait_for_the_end_of_an_upgrade_and_services_do_not(swarm):
-    for release in (1, 2):
-        deploy(swarm, web=site(release))
+def test_stacks_are_deployed_and_rolled_back_in_the_middle_of_an_upgrade(swarm):
+    deploy(swarm, web=site(1))
     node = swarm.store.view.node(swarm.hosts["h4"].node_id)
-    swarm.apply(PatchNode(id=node.id, description=replace(node.description, shoal_version="0.8.0")))
-    for command in ("deploy", "stack deploy", "deploy --dry-run", "rollback", "stack rollback"):
-        assert "finish the upgrade first: h4 runs 0.8.0" in swarm.shoal(command, fails=True)
-    swarm.shoal("service update --env-add RELEASE=3 shop_web")
-    assert answers(swarm) == [3]
-    swarm.shoal("service rollback shop_web")
+    swarm.apply(PatchNode(id=node.id, description=replace(node.description, shoal_version=f"{PREDECESSOR}.0")))
+    deploy(swarm, web=site(2))
     assert answers(swarm) == [2]
+    swarm.shoal("rollback")
+    assert answers(swarm) == [1]
 
 
-@pytest.mark.parametrize(
-    ("path", "body", "headers"),
-    [
-        ("/shoal/stacks/shop/turn", {"ClientID": "checked-1"}, {}),
-        ("/shoal/stacks/plan", {"Stack": "shop"}, {}),
-        ("/services/create", {"TaskTemplate": {"ContainerSpec": {"Image": "a"}}}, {DEPLOYMENT_HEADER: "checked-1"}),
-    ],
-)
-def test_the_earlier_command_is_told_to_upgrade(swarm, path, body, headers):
-    with pytest.raises(RemoteError) as refusal:
-        Client().post(path, body, headers=headers)
-    assert (refusal.value.message, swarm.get("/services")) == (OLD_COMMAND, [])
-
-
-@pytest.mark.parametrize("flags", ["", "--dry-run"])
-def test_an_earlier_leader_is_named(swarm, monkeypatch, flags):
-    def post_to_earlier_leader(client, path, *rest):
-        if path.endswith("/release"):
-            raise UnknownRequest
-        return {"Last": 0, "Outcome": "", "CanUndo": True} if path.endswith("/turn") else post(client, path, *rest)
-
-    post = Client.post
-    monkeypatch.setattr(Client, "post", post_to_earlier_leader)
-    assert deploy(swarm, flags, web=site(1), fails=True).endswith(f"{OLD_LEADER}\n")
+def test_no_client_passes_its_write_off_as_a_checked_deployment(swarm):
+    spec = {"TaskTemplate": {"ContainerSpec": {"Image": "a"}}}
+    with pytest.raises(RemoteError, match="only the leader may mark a write as checked"):
+        Client().post("/services/create", spec, headers={DEPLOYMENT_HEADER: "checked-1"})
+    assert swarm.get("/services") == []
 
 
 @pytest.mark.parametrize("undoes_failure", [True, False])
@@ -61,7 +40,7 @@ def test_half_a_deployment_of_the_earlier_command_is_undone_or_reported(swarm, u
     state = replace(state, worked_before=state.watched)
     deploy(swarm, web=site(2), worker=service(1))
     begun = replace(history_of(swarm.store.view, "shop")[-1], is_finished=False, changes=changes, state=state)
-    swarm.apply(DEPLOYMENTS.put(swarm.store.view, begun.key, begun))
+    swarm.apply(DEPLOYMENTS.put(swarm.store.view, begun.key, begun), PROGRESS.remove(swarm.store.view, PROGRESS_KEY))
     assert swarm.world.run(migrate_at_election(swarm.store))
     swarm.until(lambda: outcomes(swarm) == ["live", "undone" if undoes_failure else "failed"])
     if not undoes_failure:

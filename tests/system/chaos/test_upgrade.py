@@ -44,7 +44,7 @@ def open_shop(operator: Operator) -> None:
     run_plain_containers(operator)
     operator.edit(f"mkdir repository; echo first >db_password; echo '{json.dumps({'services': JOBS})}' >jobs.yaml")
     operator.edit(r"printf 'RESTIC_REPOSITORY=%s\nRESTIC_PASSWORD=a long phrase\n' $PWD/repository >backups.env")
-    # a backup of 0.8 restarts the database, so none may become due during the test
+    # a backup pauses the database, so none may become due during the test
     operator.edit(r"sed -i 's/0 3 \* \* \*/@every 24h/' compose.backup.yaml")
     operator.do("docker secret create backups backups.env")
     operator.do("docker secret create alerts - <<<$WEBHOOK/alerts")
@@ -83,13 +83,15 @@ def test_three_managers_with_the_shop_a_token_and_scheduled_jobs() -> None:
             wait_for_a_run()
         assert operator.read(TASKS) == tasks
 
-        # CI is told to upgrade its command, and then deploys
+        # CI deploys with the command that it has, and then with today's
         operator.write_release("1")
-        operator.do(f"{WITH_TOKEN} {DEPLOY} 2>refusal; grep 'upgrade .shoal. to' refusal")
-        assert operator.read(TASKS) == tasks
-        write_shoal_program(stage.shell.directory / "bin")
         operator.expect_any_release()
         operator.expect_release(operator.do(f"{WITH_TOKEN} {DEPLOY}"), "1")
+        operator.recovery.wait()
+        operator.write_release("2")
+        write_shoal_program(stage.shell.directory / "bin")
+        operator.expect_any_release()
+        operator.expect_release(operator.do(f"{WITH_TOKEN} {DEPLOY}"), "2")
         operator.recovery.wait()
         operator.do("shoal volume rehearse shop_data")
         operator.do("shoal status")

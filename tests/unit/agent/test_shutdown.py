@@ -18,7 +18,6 @@ def test_containers_stop_although_nothing_is_confirmed_and_no_request_ends(sessi
     agent = SimpleNamespace(
         session_id=session_id,
         confirmed_stage=ShutdownStage.NONE,
-        leader_takes_shutdown=True,
         announce_shutdown=steps.append,
     )
     worker = SimpleNamespace(stop=AsyncMock(), stop_dependents=AsyncMock(), drain=asyncio.Event().wait)

@@ -41,7 +41,7 @@ def test_an_older_manager_gets_no_request_that_it_might_misread(tmp_path):
     assert asked == ["/services", "/version"]
 
 
-@pytest.mark.parametrize(("component", "version"), [("Shoal", "0.8.0"), ("runc", "0.1")], ids=["predecessor", "Docker"])
+@pytest.mark.parametrize(("component", "version"), [("Shoal", "0.9.0"), ("runc", "0.1")], ids=["predecessor", "Docker"])
 def test_a_request_that_the_daemon_lacks_is_explained(tmp_path, component, version):
     with daemon(tmp_path, component, version) as (client, asked):
         client.get("/shoal/status")

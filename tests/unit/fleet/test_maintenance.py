@@ -42,12 +42,12 @@ def test_only_the_last_upgrade_is_undone_however_far_it_or_its_undoing_got():
 
 
 def test_a_version_that_was_not_kept_must_be_given():
-    host = member("a", package_version="0.9.1")
+    host = member("a", package_version="0.10.1")
     assert "--package" in plan_undo([host], ()).obstacles[0]
     assert "its bundle" in plan_undo([upgraded("a", "1", "2", has_bundle=True)], ()).obstacles[0]
     assert plan_undo([host], [PACKAGE]).level == PREDECESSOR_LEVEL
-    assert "is newer" in plan_undo([host], [parse_package("shoal_0.10.0_amd64.deb")]).obstacles[0]
-    assert "no further than 0.8" in plan_undo([host], [parse_package("shoal_0.7.0_amd64.deb")]).obstacles[0]
+    assert "is newer" in plan_undo([host], [parse_package("shoal_0.11.0_amd64.deb")]).obstacles[0]
+    assert "no further than 0.9" in plan_undo([host], [parse_package("shoal_0.8.0_amd64.deb")]).obstacles[0]
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_an_undo_needs_to_know_that_the_state_is_readable(managers, is_pending, 
 
 
 def test_a_host_that_has_not_kept_its_version_is_named_before_the_upgrade():
-    way_back, lack = notes_on_undoing([member("a"), member("b", kept=("0.8.deb",))], [PACKAGE])
+    way_back, lack = notes_on_undoing([member("a"), member("b", kept=("0.9.deb",))], [PACKAGE])
     assert ("--undo" in way_back, "a will need" in lack) == (True, True)
 
 

@@ -13,7 +13,7 @@ from shoal.core.fleet.upgrading import lost_tasks, plan_upgrade
 from shoal.errors import Conflict, InvalidArgument
 from shoal.model.base import replace
 
-PACKAGE = parse_package("dist/shoal_0.9.0+1.ab_amd64.deb")
+PACKAGE = parse_package("dist/shoal_0.10.0+1.ab_amd64.deb")
 WISH = Wish(managers=("a",), packages=(PACKAGE,))
 
 
@@ -25,7 +25,7 @@ def host(name: str, *addresses: str, **more) -> Host:
 
 def member(name: str, address: str = "10.0.0.1", is_manager: bool = False, state: str = "active", **more) -> Host:
     membership = Membership(state=state, node_id=name.upper(), address=address, is_manager=is_manager)
-    return host(name, address, **{"has_shoal": True, "package_version": "0.8", "membership": membership, **more})
+    return host(name, address, **{"has_shoal": True, "package_version": "0.9", "membership": membership, **more})
 
 
 def plan(*hosts: Host, closed: tuple[str, ...] = (), swarm: ExistingSwarm | None = None, **wish) -> FleetPlan:
@@ -52,7 +52,7 @@ def test_what_ssh_or_a_shell_could_misread_is_refused(text: str) -> None:
 
 
 def test_a_package_is_known_by_its_name() -> None:
-    assert (PACKAGE.version, PACKAGE.architecture) == ("0.9.0+1.ab", "amd64")
+    assert (PACKAGE.version, PACKAGE.architecture) == ("0.10.0+1.ab", "amd64")
     with pytest.raises(InvalidArgument, match="scripts/package"):
         parse_package("docker.deb")
 
@@ -65,7 +65,7 @@ def test_a_host_that_cannot_take_the_debian_package_gets_the_bundle(facts: dict)
 
 
 def test_an_older_command_does_not_downgrade_hosts() -> None:
-    assert "is newer than 0.9.0" in plan_upgrade([member("a", package_version="0.10.0+1")], [], [PACKAGE]).obstacles[0]
+    assert "is newer than 0.10.0" in plan_upgrade([member("a", package_version="0.11.0+1")], [], [PACKAGE]).obstacles[0]
 
 
 def test_a_survey_is_read_past_greetings() -> None:
@@ -147,7 +147,7 @@ def test_a_swarm_is_enlarged_but_not_in_the_clear_across_the_internet() -> None:
     assert [(each.name, each.step) for each in found.hosts] == [("a", "stay"), ("b", "promote"), ("c", "join")]
     assert "doesn't encrypt" in found.obstacles[0]
     assert "two managers" in found.notes[0]
-    assert "keeps Shoal 0.8" in found.notes[1]
+    assert "keeps Shoal 0.9" in found.notes[1]
     assert not plan(*hosts, swarm=swarm, encrypts=False).obstacles
 
 
@@ -172,7 +172,7 @@ def test_a_host_that_is_older_than_the_predecessor_stops_the_whole_upgrade() -> 
     hosts = member("a"), member("b", package_version="0.7.0+1.ab")
     (obstacle,) = plan_upgrade(hosts, (node("a", Leader=True), node("b")), (PACKAGE,)).obstacles
     assert obstacle.startswith("b: it runs Shoal 0.7.0")
-    assert "install Shoal 0.8 there first" in obstacle
+    assert "install Shoal 0.9 there first" in obstacle
 
 
 def test_only_a_whole_and_healthy_swarm_is_upgraded() -> None:

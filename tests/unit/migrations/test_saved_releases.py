@@ -98,12 +98,13 @@ def test_the_state_is_whole_and_has_one_shape(tmp_path, version, source) -> None
     for kind, type_ in TYPES.items():
         listed = {each.get("ID") or each["Id"] for each in answers[kind] if each.get("Scope") in (None, "swarm")}
         assert {each.id for each in view.find(type_)} == listed, kind
-    assert {service.id: service.spec for service in view.services()} == specs
+    rewritten = [service.spec.name for service in view.services() if service.spec != specs[service.id]]
+    assert rewritten == (["nfs_db"] if release_of(version) == (0, 7) else []), "only 0.7 gave it a lease"
     assert view.by_name(Secret, "shop_password").spec.data == b"secret\n"
     assert view.by_name(Config, "shop_settings").spec.data == b"x = 1\n"
     assert view.service_named("paused").update_status.state == "paused"
 
-    assert [each.plan.__name__ for each in MIGRATIONS if not each.awaits_upgrade and each.plan(view)] == []
+    assert [each.__name__ for each in MIGRATIONS if each(view)] == []
     assert view.cluster().stateful_by_default
     if version in WITH_VOLUMES:
         binding = Catalog(view).newest_binding("shop_db", 1, "shop_data")
@@ -166,7 +167,6 @@ def running(swarm: CommandedSwarm) -> dict[str, str]:
 def test_no_task_restarts_or_moves_up_to_the_next_deployment(swarm, version, monkeypatch) -> None:
     answers = json.loads((swarm.directory / "answers.json").read_text())
     before = {task["ID"]: task["NodeID"] for task in answers["tasks"] if task["Status"]["State"] == "running"}
-    assert plan_next_migration(swarm.view) == []
     assert running(swarm) == before
     finish_upgrade(swarm)
     assert running(swarm) == before

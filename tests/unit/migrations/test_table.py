@@ -8,16 +8,16 @@ import pytest
 
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.images.tags import find_images
-from shoal.core.migrations import bindings, half_written, missing_facts, saved_data, sentences, table
+from shoal.core.migrations import bindings, missing_facts, sentences, table
 from shoal.core.migrations.node_files import migrated_stamp
-from shoal.core.migrations.table import MIGRATIONS, PROGRESS, PROGRESS_KEY, Migration, due_at_election
+from shoal.core.migrations.table import MIGRATIONS, PROGRESS, PROGRESS_KEY, due_at_election
 from shoal.errors import Unavailable
 from shoal.manager.migrations import migrate_at_election
 from shoal.model.actions import Create, PatchNode, PatchTask, Replace
 from shoal.model.backups import BACKUPS, BackupState
 from shoal.model.base import replace
 from shoal.model.containers.swarm_images import SharedImage
-from shoal.model.objects import Cluster, ContainerStatus, DataHome, ManagerStatus, NodeStatus
+from shoal.model.objects import Cluster, ContainerStatus, DataHome, NodeStatus
 from shoal.model.states import NodeCause, NodeState, TaskCause, TaskState
 from shoal.model.volumes.records import DATA_RECORDS
 from shoal.model.volumes.stamps import LocalStamp, Stamp
@@ -28,34 +28,25 @@ from tests.unit.volumes.swarm import DataSwarm, spec_of
 
 def elect(swarm: PureSwarm) -> None:
     for migration in due_at_election(swarm.view):
-        swarm.apply(*migration.plan(swarm.view))
+        swarm.apply(*migration(swarm.view))
 
 
-def test_the_progress_is_stored_only_once_the_swarm_is_upgraded() -> None:
+def test_no_migration_runs_again_once_the_progress_is_stored() -> None:
     swarm = PureSwarm(2)
-    today = swarm.node("n2").description
-    member = ManagerStatus(raft_id=2, address="n2")
-    swarm.apply(PatchNode(id="n2", description=replace(today, shoal_version="0.8.0"), manager_status=member))
-    assert table.plan_next_migration(swarm.view) == []
-    assert due_at_election(swarm.view) == [each for each in MIGRATIONS if not each.awaits_upgrade]
-    swarm.apply(PatchNode(id="n2", description=today))
+    assert due_at_election(swarm.view) == MIGRATIONS
     while actions := table.plan_next_migration(swarm.view):
         swarm.apply(*actions)
     assert PROGRESS.get(swarm.view, PROGRESS_KEY).count == len(MIGRATIONS)
-    assert [each.plan for each in due_at_election(swarm.view)] == [
-        bindings.from_lists,
-        saved_data.from_slots,
-        half_written.deployments,
-    ]
+    assert due_at_election(swarm.view) == ()
 
 
 def test_nothing_is_written_before_the_first_entry_of_a_swarm() -> None:
     view = make_store().view
-    assert [*table.plan_next_migration(view), *(a for each in due_at_election(view) for a in each.plan(view))] == []
+    assert [*table.plan_next_migration(view), *(a for each in due_at_election(view) for a in each(view))] == []
 
 
 def test_an_election_waits_for_its_writes_but_not_for_a_broken_migration(monkeypatch) -> None:
-    monkeypatch.setattr(table, "MIGRATIONS", (Migration(lambda _view: [1 / 0]), *MIGRATIONS))
+    monkeypatch.setattr(table, "MIGRATIONS", (lambda _view: [1 / 0], *MIGRATIONS))
 
     async def run() -> None:
         store = make_store()
@@ -68,7 +59,7 @@ def test_an_election_waits_for_its_writes_but_not_for_a_broken_migration(monkeyp
     asyncio.run(run())
 
 
-def list_as_predecessor(swarm: DataSwarm) -> DataHome:
+def list_as_earlier_leader(swarm: DataSwarm) -> DataHome:
     """Repeat the binding of the volume `data`, as a leader of 0.8 does."""
     record = DATA_RECORDS.get(swarm.view, "data")
     home = DataHome(service_name="db", slot=1, source="data", rank=record.bindings[0].rank)
@@ -79,11 +70,12 @@ def list_as_predecessor(swarm: DataSwarm) -> DataHome:
     return home
 
 
-def test_the_lists_of_the_predecessor_go_at_each_election_as_after_an_undo() -> None:
+def test_the_lists_go_although_they_were_written_after_an_undone_upgrade() -> None:
     swarm = DataSwarm(spec_of())
-    swarm.apply(table.progress_of_new_swarm())
+    count_of_0_9 = 12
+    swarm.apply(PROGRESS.create(PROGRESS_KEY, table.Progress(count=count_of_0_9)))
     before = DATA_RECORDS.get(swarm.view, "data")
-    list_as_predecessor(swarm)
+    list_as_earlier_leader(swarm)
     elect(swarm)
     assert (DATA_RECORDS.get(swarm.view, "data"), swarm.node("n1").data_homes) == (before, ())
 
@@ -91,7 +83,7 @@ def test_the_lists_of_the_predecessor_go_at_each_election_as_after_an_undo() -> 
 @pytest.mark.parametrize("first_count", range(3))
 def test_a_slot_that_only_a_list_has_moved_stays_there_even_if_the_writes_are_cut_short(first_count) -> None:
     swarm = DataSwarm(spec_of())
-    home = list_as_predecessor(swarm)
+    home = list_as_earlier_leader(swarm)
     swarm.change_node("n2", data_homes=(replace(home, rank=swarm.index),), volumes=("data",))
     swarm.apply(*bindings.from_lists(swarm.view)[:first_count])
     elect(swarm)
@@ -100,7 +92,7 @@ def test_a_slot_that_only_a_list_has_moved_stays_there_even_if_the_writes_are_cu
 
 def test_a_slot_on_a_removed_node_is_known_from_its_copy() -> None:
     swarm = DataSwarm(spec_of())
-    list_as_predecessor(swarm)
+    list_as_earlier_leader(swarm)
     swarm.apply(DATA_RECORDS.put(swarm.view, "data", replace(DATA_RECORDS.get(swarm.view, "data"), bindings=())))
     swarm.remove_node("n1")
     swarm.apply(*bindings.from_lists(swarm.view))

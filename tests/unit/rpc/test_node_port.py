@@ -251,9 +251,7 @@ def test_only_the_requested_node_can_open_a_stream(tmp_path):
             try:
                 links = {dialer: await dialer.open_link(address, "/session") for dialer in dialers}
                 for dialer, node_id in ((worker, "w"), (other, "m")):
-                    opening = OpenSession(
-                        node_id=node_id, description=NodeDescription(shoal_version=__version__), serves_streams=True
-                    )
+                    opening = OpenSession(node_id=node_id, description=NodeDescription(shoal_version=__version__))
                     await links[dialer].send(opening)
                     assert isinstance(await links[dialer].receive(), SessionOpened)
                 for ask in (manager.open_stream("w"), other.open_frames(address, "/nodes/w/stream", may_stall=True)):

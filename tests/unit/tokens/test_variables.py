@@ -4,9 +4,6 @@ import asyncio
 
 import pytest
 
-from shoal.language.predecessor import PREDECESSOR
-from shoal.model.actions import PatchNode
-from shoal.model.base import replace
 from tests.unit.tokens.team import with_team
 
 PATH = "/shoal/stacks/shop/variables"
@@ -58,12 +55,3 @@ async def test_bad_input_changes_nothing(team, values):
     await team.root.call("POST", PATH, body(KEY="1"))
     assert (await team.root.call("POST", f"{PATH}/edit", body(**values))).status == 400
     assert await stored(team.root) == {"KEY": "1"}
-
-
-@with_team
-async def test_nothing_is_stored_during_an_upgrade(team):
-    old = replace(team.store.view.node("far").description, shoal_version=f"{PREDECESSOR}.0")
-    await team.store.update(lambda _: [PatchNode(id="far", description=old)])
-    reply = await team.root.call("POST", PATH, body(KEY="1"))
-    assert "finish the upgrade first" in reply.json["message"]
-    assert (await team.root.call("GET", PATH)).status == 404

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from shoal.agent.backups.commands import run_command
 from shoal.agent.backups.consistent_copies import ConsistentCopies
-from shoal.agent.backups.passwords import add_password, exchange_key_files, seal_passphrases
+from shoal.agent.backups.passwords import add_password, exchange_key_files
 from shoal.agent.backups.redis import saved_memory
 from shoal.agent.backups.restores import NodeRestores
 from shoal.agent.node_parts import NodeParts
@@ -27,7 +27,7 @@ from shoal.engine.volumes.transfer.changes import usage_of
 from shoal.engine.volumes.transfer.rsync import passes_for
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.threads import in_own_thread, write_in_thread
-from shoal.model.backups import DUMP, FILES, LIVE, STATE, STOP, Snapshot
+from shoal.model.backups import DUMP, FILES, LIVE, STOP, Snapshot
 from shoal.model.base import Done, replace
 from shoal.model.containers.container import TASK_ID_LABEL, RunStatus
 from shoal.model.volumes import calls
@@ -103,9 +103,6 @@ class NodeBackups:
                 return await restores.rehearse(call)
             case calls.ForgetSnapshots():
                 await restic.forget(call.saved, call.swarm_id, call.keep, call.former_names)
-                # a leader of 0.8 may have saved some since, after an undone upgrade
-                if call.saved[0].kind == STATE and await restic.admits_workers():
-                    await seal_passphrases(restic, self._places)
             case calls.FetchSnapshot():
                 await restores.fetch(call)
         return None

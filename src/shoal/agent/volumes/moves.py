@@ -180,7 +180,6 @@ class NodeMoves:
         return calls.Receiving(
             copy_id=f"{call.move_id}/{directory.parent.name}",
             may_have_links=has_links[call.volume],
-            takes_ledgers=is_folder(call.volume),
         )
 
     async def _send(self, end: NodeEnd, receive: Receive, call: calls.SendCopy) -> calls.PassEnded:

@@ -1,7 +1,4 @@
-"""The dry runs of commands about nodes and volumes. Each answers with `Lines`, or with the command's own refusal.
-
-They have paths of their own, because an earlier manager would ignore a parameter, and act.
-"""
+"""The dry runs of commands about nodes and volumes. Each answers with `Lines`, or with the command's own refusal."""
 
 from __future__ import annotations
 

@@ -35,7 +35,6 @@ from shoal.api.streams import (
 from shoal.api.views.shared import time_text
 from shoal.core.dispatch.ingress import awaits_health
 from shoal.core.tasks.container_config import logged_config
-from shoal.core.versions import check_upgraded
 from shoal.engine.runtime.log_options import log_details
 from shoal.errors import InvalidArgument, NotFound, ShoalError, Unavailable
 from shoal.language.stack_labels import NAMESPACE_LABEL, SEARCHED_HEADER
@@ -109,8 +108,6 @@ def _read_search(request: web.Request) -> LogSearch | None:
         raise InvalidArgument(f"grep: search for a part of one line, of at most {MAX_SEARCHED_CHARACTERS} characters")
     if not (context.isascii() and context.isdecimal() and len(context) < 9 and int(context) <= MAX_CONTEXT_LINES):
         raise InvalidArgument(f"context: give a number of lines from 0 to {MAX_CONTEXT_LINES}")
-    # a node of 0.8 would send all its lines
-    check_upgraded(require_manager(request).store.view)
     return LogSearch(text=text, ignores_case=flag(request, "ignoreCase"), context_lines=int(context))
 
 

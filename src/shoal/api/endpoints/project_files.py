@@ -53,8 +53,6 @@ async def compare_mounts(request: web.Request) -> web.Response:
             "Mounts": [each for answer in answers for each in answer or ()],
             "Images": sorted(images),
             "Unanswered": sorted(node_name(node, node.id) for node in silent),
-            # the command of 0.8 reads it
-            "Outdated": [],
         }
     )
 

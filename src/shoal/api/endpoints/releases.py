@@ -7,7 +7,6 @@ from contextlib import nullcontext
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
-from shoal.api.forwarding import on_upgraded_leader
 from shoal.api.requests import actor_of, claimed_author, flag, read_body, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
@@ -18,7 +17,6 @@ from shoal.core.deployments.release_steps import running_steps
 from shoal.core.losses.live import live_release
 from shoal.core.standby.pooling import is_standby_on
 from shoal.errors import Conflict
-from shoal.language.predecessor import OLD_COMMAND
 from shoal.manager.control.node_questions import record_volumes_of_plugins
 from shoal.manager.deployments.release import Sending, number_if_written, plan_dry_run, plan_release
 from shoal.model.base import replace
@@ -40,8 +38,6 @@ async def show_release(request: web.Request) -> web.Response:
 async def take_turn(request: web.Request) -> web.Response:
     """Reserve a stack for a client's deployment, for another 20 seconds. Otherwise, say whose turn it is."""
     body, stack = await read_body(request, TurnRequest), request.match_info["name"]
-    if not body.sends_release:
-        raise Conflict(OLD_COMMAND)
     view, author = await read_view(request), claimed_author(request, body.author)
     turns, last = require_manager(request).leader.turns, history.last_deployment(view, stack)
     holder, now_ns = turns.attending(view, stack), require_manager(request).store.clock.now_ns()
@@ -122,7 +118,7 @@ def _has_other_volumes(view: View, spec: ServiceSpec) -> bool:
 
 ROUTES = (
     Route("GET", "/shoal/stacks/{name}/release", show_release, DEPLOY),
-    Route("POST", "/shoal/stacks/{name}/release", on_upgraded_leader(receive_release), DEPLOY),
-    Route("POST", "/shoal/stacks/{name}/turn", on_upgraded_leader(take_turn), DEPLOY),
+    Route("POST", "/shoal/stacks/{name}/release", receive_release, DEPLOY, Scope.LEADER),
+    Route("POST", "/shoal/stacks/{name}/turn", take_turn, DEPLOY, Scope.LEADER),
     Route("DELETE", "/shoal/stacks/{name}/turn", give_turn_back, DEPLOY, Scope.LEADER),
 )

@@ -27,8 +27,7 @@ from shoal.api.views.shared import time_text
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.fit import plan_fit
 from shoal.core.schedule.proposals import Proposals
-from shoal.errors import Conflict, InvalidArgument
-from shoal.language.predecessor import OLD_COMMAND
+from shoal.errors import InvalidArgument
 from shoal.lib.threads import PLANNING_THREADS
 from shoal.manager.control.dry_run.forecast import forecast_rollback, forecast_services
 from shoal.manager.control.dry_run.obstacles import StackCheck, check_stack
@@ -114,8 +113,6 @@ async def rebalance(request: web.Request) -> web.Response:
 async def preview_services(request: web.Request) -> web.Response:
     """Return what writing some services would do to their tasks, and why it would be refused."""
     body = await read_body(request, PreviewRequest)
-    if body.stack:
-        raise Conflict(OLD_COMMAND)
     view, now_ns = await read_view(request), require_manager(request).store.clock.now_ns()
     forecasts, refusals = await PLANNING_THREADS.run(forecast_services, view.copy(), body.services, now_ns)
     return json_response({"Services": list(map(forecast_view, forecasts)), "Refusals": refusals})

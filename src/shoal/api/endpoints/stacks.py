@@ -7,7 +7,6 @@ from functools import partial
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
-from shoal.api.forwarding import on_upgraded_leader
 from shoal.api.requests import actor_of, claimed_author, flag, read_body, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
@@ -129,5 +128,5 @@ ROUTES = (
     Route("POST", "/shoal/stacks/{name}/deployments/{number}/undo", undo, DEPLOY, Scope.LEADER),
     Route("GET", "/shoal/stacks/{name}/deployments/{number}", show_progress, VIEW),
     Route("POST", "/shoal/stacks/{name}/folders", find_folders, DEPLOY),
-    Route("POST", "/shoal/stacks/{name}/rollback", on_upgraded_leader(roll_back), DEPLOY),
+    Route("POST", "/shoal/stacks/{name}/rollback", roll_back, DEPLOY, Scope.LEADER),
 )

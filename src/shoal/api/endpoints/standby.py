@@ -10,7 +10,6 @@ from shoal.api.routing import Route, Scope
 from shoal.core.standby.failover import data_without_copy, loss_of, parts_of
 from shoal.core.standby.last_copies import check_turning_off
 from shoal.core.standby.pooling import is_standby_on, moves_within_node
-from shoal.core.versions import check_upgraded
 from shoal.lib.json_types import Json
 from shoal.lib.supervise import gather
 from shoal.lib.units import format_time
@@ -59,7 +58,6 @@ async def plan_switch(request: web.Request) -> web.Response:
     if is_leaving:
         check_turning_off(view)
     else:
-        check_upgraded(view)
         ready = (node for node in view.nodes() if node.status.state == NodeState.READY)
         await gather(*(request_of_node(work, node.id, CheckPool()) for node in ready))
     moves = (move for node in view.nodes() for move in moves_within_node(view, node.id, is_leaving=is_leaving))

@@ -151,18 +151,10 @@ async def show_session(request: web.Request) -> web.Response:
 
 
 async def show_levels(request: web.Request) -> web.Response:
-    """Return the feature level that this daemon knows, and on a manager what the swarm's state and data need."""
-    from shoal.core.standby.pooling import uses_pools
-
+    """Return the feature level that this daemon knows, and on a manager what the swarm's state needs."""
     view = await read_view(request) if request.app[CONTEXT].manager() is not None else None
     cluster = view.cluster() if view is not None else None
-    return json_response(
-        {
-            "Known": HIGHEST_LEVEL,
-            "Stored": cluster.feature_level if cluster else 0,
-            "UsesPools": view is not None and uses_pools(view),
-        }
-    )
+    return json_response({"Known": HIGHEST_LEVEL, "Stored": cluster.feature_level if cluster else 0})
 
 
 async def set_addresses(request: web.Request) -> web.Response:

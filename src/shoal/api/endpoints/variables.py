@@ -10,7 +10,6 @@ from shoal.api.requests import actor_of, flag, read_body, read_view, require_man
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.core.variables.changes import after_edit, after_push, check_stack_name, none_stored
-from shoal.core.versions import check_upgraded
 from shoal.errors import Conflict
 from shoal.model.base import replace
 from shoal.model.tokens import DEPLOY
@@ -71,8 +70,6 @@ async def _write(request: web.Request, change: Callable[[View, str, int], Stored
     check_stack_name(stack)
 
     def plan(view: View) -> Planned[None]:
-        # through a manager of the predecessor, a deployment would find none, and take a laptop's `.env`
-        check_upgraded(view)
         changed = change(view, author, store.clock.now_ns())
         is_same = changed == STACK_VARIABLES.get(view, stack)
         return Planned([] if is_same else [STACK_VARIABLES.put(view, stack, changed)], None)

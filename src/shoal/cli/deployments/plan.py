@@ -22,7 +22,6 @@ from shoal.cli.stacks.git.checkout import Checkout
 from shoal.cli.stacks.project_files.plan_lines import with_file_names
 from shoal.cli.stacks.sent_logins import SentLogins
 from shoal.cli.windows import local_path
-from shoal.client.connection import UnknownRequest
 from shoal.compose.plan import (
     CREATE,
     KEEP,
@@ -34,8 +33,6 @@ from shoal.compose.plan import (
     payload_change,
 )
 from shoal.compose.wording import with_network_names
-from shoal.errors import Conflict
-from shoal.language.predecessor import OLD_LEADER
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.base import replace
@@ -96,10 +93,7 @@ def make_plan(draft: Draft, checkout: Checkout, turn: Turn | None = None) -> Pla
 
 def _plan_of(draft: Draft, specs: Mapping[str, ReadOnlyJson], logins: SentLogins, release: ReleaseRequest) -> Plan:
     path, body = release_path(draft.desired.name), msgspec.json.encode(release)
-    try:
-        found = despite_outages(lambda: draft.current.client.post(path, body, {"dryRun": True}))
-    except UnknownRequest:
-        raise Conflict(OLD_LEADER) from None
+    found = despite_outages(lambda: draft.current.client.post(path, body, {"dryRun": True}))
     answer = msgspec.convert(found, ReleasePlan)
     changes = [*_changes_beside_services(draft, answer), *_service_changes(draft, answer)]
     return Plan(draft, specs, logins, release, answer, changes, _findings(draft, answer, changes))

@@ -18,8 +18,7 @@ import msgspec
 
 from shoal.client.author import author
 from shoal.client.connection import Client
-from shoal.errors import Conflict, ShoalError
-from shoal.language.predecessor import OLD_LEADER
+from shoal.errors import ShoalError
 from shoal.lib.safe_text import printable_line
 from shoal.model.base import replace
 from shoal.model.deployments import TurnAnswer, TurnRequest
@@ -52,8 +51,6 @@ def turn_for(client: Client, stack: str, timeout_ns: int | None, *, takes_over: 
 
     threading.Thread(target=renew, daemon=True).start()
     try:
-        if not answer.takes_release:
-            raise Conflict(OLD_LEADER)
         yield Turn(client_id, answer.last, answer.has_variables)
     finally:
         is_over.set()
@@ -66,7 +63,7 @@ def _wait(client: Client, path: str, request: TurnRequest, stack: str, seconds: 
     deadline, announced = time.monotonic() + seconds, None
     while True:
         answer = msgspec.convert(client.post(path, msgspec.json.encode(request)), TurnAnswer)
-        if not answer.waits_for or not answer.takes_release:
+        if not answer.waits_for:
             return answer
         other, way_first = printable_line(answer.waits_for), "add --take-over"
         awaited, obstacle = f"the deployment of {stack} by {other}", f"{other} is still deploying {stack}"

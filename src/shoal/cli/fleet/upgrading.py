@@ -139,7 +139,7 @@ def _rescue(by_name: Mapping[str, Remote], stranded: Sequence[Host], plan: UndoP
 
 def _levels(remote: Remote) -> Levels:
     found = remote.shoal.get("/shoal/swarm/levels")
-    return Levels(known=found["Known"], stored=found["Stored"], uses_pools=found.get("UsesPools", False))
+    return Levels(known=found["Known"], stored=found["Stored"])
 
 
 def _note_return(remote: Remote, earlier_version: str, its_level: int) -> None:

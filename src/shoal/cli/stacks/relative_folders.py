@@ -13,9 +13,8 @@ from pathlib import Path
 
 import click
 
-from shoal.cli.session import STATUS_NOT_FOUND
 from shoal.cli.windows import local_path
-from shoal.client.connection import Client, RemoteError
+from shoal.client.connection import Client
 from shoal.compose.converting.folders import bind_mounts
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
@@ -26,8 +25,8 @@ from shoal.lib.json_types import Json
 from shoal.model.base import replace
 
 
-def find_folders(client: Client, stack: Stack, names: Mapping[str, str]) -> Json | None:
-    """Ask about the mounts whose sources have these names. None: the manager is too old to keep folders."""
+def find_folders(client: Client, stack: Stack, names: Mapping[str, str]) -> Json:
+    """Ask about the mounts whose sources have these names."""
     folders = [
         {
             "Name": names[mount["Source"]],
@@ -42,12 +41,7 @@ def find_folders(client: Client, stack: Stack, names: Mapping[str, str]) -> Json
     ]
     if not folders:
         return {}
-    try:
-        return dict(client.post(f"/shoal/stacks/{stack.name}/folders", {"Folders": folders}))
-    except RemoteError as error:
-        if error.http_status != STATUS_NOT_FOUND:
-            raise
-        return None
+    return dict(client.post(f"/shoal/stacks/{stack.name}/folders", {"Folders": folders}))
 
 
 def with_stack_folders(client: Client, project: Project, stack: Stack, deliveries: Mapping[str, Delivery]) -> Stack:

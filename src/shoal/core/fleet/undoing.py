@@ -18,7 +18,6 @@ class Levels(Struct):
 
     known: int
     stored: int = 0
-    uses_pools: bool = False
 
 
 class UndoPlan(Struct):
@@ -82,11 +81,6 @@ def state_obstacles(hosts: Sequence[Host], of_managers: Mapping[str, Levels], le
         yield (
             "the swarm has stored something that the earlier version can't read. Stay on this version, or restore the "
             "backup from before the upgrade with `shoal swarm restore FILE`"
-        )
-    elif level <= PREDECESSOR_LEVEL and any(each.uses_pools for each in of_managers.values()):
-        yield (
-            f"Shoal {PREDECESSOR} can't mount the pools of standby copies, so a reboot would hide your data. "
-            "Run `shoal swarm update --standby=false`, and try again once the data has left them"
         )
     # a daemon that never came up has written nothing
     elif not of_managers and not all(_is_pending(host) for host in hosts if host.membership == NO_DAEMON):

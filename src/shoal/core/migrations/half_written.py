@@ -1,4 +1,4 @@
-"""Ends the deployments that a command of Shoal 0.8 was still writing. A later leader refuses that command."""
+"""Ends the deployments that a command of Shoal 0.8 was still writing."""
 
 from __future__ import annotations
 

@@ -8,12 +8,11 @@ from shoal.core.data.backups.subjects import subjects_of
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
 from shoal.model.backups import BACKUPS, SAVED_DATA, SavedCopy, SavedData
-from shoal.model.base import replace
 
 
 def from_slots(view: SwarmView) -> list[Action]:
     stored, states = SAVED_DATA.all(view), BACKUPS.all(view)
-    found: dict[str, SavedData] = {}
+    found: dict[str, list[SavedCopy]] = {}
     confinement = Confinement()
     for service in view.services() if states else ():
         # the loop for backups reports a service that can't be read
@@ -30,17 +29,6 @@ def from_slots(view: SwarmView) -> list[Action]:
                         repository_id=state.repository_id,
                         proven_at_ns=state.proven_at_ns,
                     )
-                    found[name] = _with_copy(found.get(name) or stored.get(name) or SavedData(), saved)
-    return [SAVED_DATA.put(view, name, record) for name, record in found.items() if record != stored.get(name)]
-
-
-def _with_copy(record: SavedData, saved: SavedCopy) -> SavedData:
-    """A leader of 0.8 may have made a backup since the record was written."""
-    if any(each.snapshot.id == saved.snapshot.id for each in record.copies):
-        return record
-
-    def origin(copy: SavedCopy) -> tuple[str, int, str, str]:
-        return copy.service_name, copy.slot, copy.repository, copy.snapshot.kind
-
-    others = tuple(each for each in record.copies if origin(each) != origin(saved))
-    return replace(record, copies=(*others, saved))
+                    found.setdefault(name, []).append(saved)
+    lacking = (name for name in found if name not in stored)
+    return [SAVED_DATA.create(name, SavedData(copies=tuple(found[name]))) for name in lacking]

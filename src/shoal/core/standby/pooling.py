@@ -34,11 +34,6 @@ def is_standby_on(view: SwarmView) -> bool:
     return cluster is not None and has_standby_copies(cluster.spec.labels)
 
 
-def uses_pools(view: SwarmView) -> bool:
-    """Whether any node has a pool, or is about to get one."""
-    return is_standby_on(view) or bool(NODE_POOLS.all(view))
-
-
 def is_pooled(spec: ServiceSpec) -> bool:
     """Whether a service has data that only one node has, and without which it wouldn't start on another."""
     has_other_protection = QUORUM.of(spec.labels) or FAILOVER.of(spec.labels)

@@ -24,7 +24,7 @@ from shoal.lib.addresses import EVERYWHERE, join_address
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.lib.threads import write_in_thread
-from shoal.model.actions import FEATURE_LEVEL, Action
+from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.node_port import CertificateCall, CertificateResponse, JoinTokens, ManagerAddress
 from shoal.model.requests import JoinRequest
@@ -160,7 +160,6 @@ async def _obtain_from(
             token=plan.token_text,
             availability=plan.availability,
             uses_etcd=uses_etcd,
-            feature_level=FEATURE_LEVEL,
             node_id=plan.node_id,
         )
         response = await dialer.call(remote, CERTIFICATE_PATH, call, CertificateResponse)

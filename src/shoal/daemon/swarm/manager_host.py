@@ -25,7 +25,6 @@ from shoal.lib.supervise import cancel_and_wait, shielded, supervise
 from shoal.manager.group.consensus import ConsensusEngine
 from shoal.manager.manager import Manager
 from shoal.manager.volumes.work import StateSource
-from shoal.model.actions import FEATURE_LEVEL
 from shoal.model.node_port import JoinGroupCall, JoinGroupResponse, MemberHello
 from shoal.model.states import Role
 from shoal.raft.driver import RaftDriver, Transport
@@ -279,7 +278,6 @@ class ManagerHost:
             raft_id=membership.raft_id,
             address=address,
             uses_etcd=bool(membership.store.url),
-            feature_level=FEATURE_LEVEL,
         )
 
     async def _join_at(self, call: JoinGroupCall, address: str) -> JoinGroupResponse:

@@ -51,7 +51,7 @@ async function ask(action, label, values) {
     const { losses, basis = "" } = plan;
     seen = { accepted: losses.join("\n"), basis };
     const item = (line) => make("li", { class: losses.includes(line) ? "refusal" : null }, withCode(line.replace(" -> ", " → ")));
-    // the command itself has the last word: an earlier manager only lacks the dry run
+    // the command itself has the last word
     show([plan.failed && make("p", { class: "refusal" }, text("planRefused")), make("ul", { class: "effects" }, plan.lines.map(item))], true);
   });
   dialog.returnValue = "";

@@ -14,7 +14,7 @@ export async function fetchJson(path, values) {
   const response = await fetch(path, options);
   const body = response.headers.get("Content-Type").startsWith("application/json")
     ? await response.json() : { error: await response.text() };
-  if (!response.ok && body.error) throw Object.assign(new Error(body.error), { isLacking: body.isLacking });
+  if (!response.ok && body.error) throw new Error(body.error);
   return body;
 }
 
@@ -36,7 +36,7 @@ export function load(path, seconds, version = 0) {
   const entry = entries.get(path);
   const age = performance.now() - entry.at;
   // what is costly to load is also tried again less often
-  const lasts = entry.error && !entry.error.isLacking ? Math.max(RETRY_MS, 100 * seconds) : 1000 * seconds;
+  const lasts = entry.error ? Math.max(RETRY_MS, 100 * seconds) : 1000 * seconds;
   if (!entry.isLoading && (entry.isOutdated || age >= lasts || (version !== entry.version && age >= SOONEST_MS))) refresh(path, entry, version);
   asked.add(path);
   return entry;

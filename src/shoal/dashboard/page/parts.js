@@ -68,6 +68,6 @@ export function meter(share, words, isAlarming = false) {
 
 // Shows what was loaded, or why it isn't there. Old data stays, with the reason why it is old.
 export function loaded({ data, error }, show) {
-  const reason = error && note(error.isLacking ? text("lacking") : text("unavailable", { reason: error.message }));
+  const reason = error && note(text("unavailable", { reason: error.message }));
   return data === undefined ? reason || note(text("loading")) : [reason, show(data)];
 }

@@ -118,7 +118,6 @@ const TEXTS = {
   "lab-thaw": ["Thaw", "解冻"],
   labels: ["Labels", "标签"],
   labFaults: ["Faults of the lab", "实验故障"],
-  lacking: ["The manager's version doesn't offer this. Upgrade it to see it.", "该 manager 的版本不提供此功能，升级后可见。"],
   "last-5": ["Last 5 minutes", "最近 5 分钟"],
   "last-60": ["Last hour", "最近 1 小时"],
   "last-1440": ["Last 24 hours", "最近 24 小时"],

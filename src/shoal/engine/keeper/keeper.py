@@ -362,9 +362,6 @@ class Keeper:
                 "event": "hello",
                 "protocol": wire.PROTOCOL,
                 "pid": os.getpid(),
-                # a daemon of 0.8 asks for all three, this one only for the last
-                "knows_runtimes": True,
-                "knows_log_streams": True,
                 "knows_splunk": True,
                 "running": running,
                 "execs": sorted(self._execs),

@@ -163,7 +163,6 @@ class Backups:
                     stop_seconds=ready.stop_ns / SECOND_NS,
                     task_id=ready.task_id,
                     command=settings.command,
-                    is_open=True,
                     unchecked=sources_with_accepted_damage(self._store.view, names, node_id),
                 )
                 found = await self._save(subject, node_id, call)

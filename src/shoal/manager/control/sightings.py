@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Collection, Iterable
 from shoal.core.data.volumes.kinds import named_mounts
 from shoal.core.services.data_sources import may_hold_data
 from shoal.core.tasks.reachability import is_down
-from shoal.core.versions import is_outdated
 from shoal.errors import ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.sessions.remote_containers import RemoteContainers
@@ -56,7 +55,7 @@ async def look_at_data(
     questions = []
     for node_id, report in NODE_STAMPS.all(store.view).items() if sources else ():
         node, own = store.view.node(node_id), sorted(report.stamps.keys() & sources)
-        if own and node is not None and not is_down(node) and not is_outdated(node):
+        if own and node is not None and not is_down(node):
             questions.append(ask(node_id, own))
     await gather(*questions)
 

@@ -225,8 +225,7 @@ class NetworkFeed:
         endpoints = (endpoint for published in self._published.values() for endpoint in published.endpoints)
         self.mesh = IngressState(
             version=self.version,
-            ports=tuple(port for port in ports if not port.host_addresses),
-            limited_ports=tuple(port for port in ports if port.host_addresses),
+            ports=tuple(ports),
             endpoints=tuple(sorted(endpoints, key=lambda endpoint: endpoint.task_id)),
             encrypted=encrypted,
             cut_off_tasks=cut_off,

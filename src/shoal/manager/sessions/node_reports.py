@@ -41,8 +41,7 @@ async def write_node_report(
         node = view.node(node_id)
         if node is not None:
             records = [*records, *plan_tags(view, node, description, is_in_session=isinstance(described, DescribeNode))]
-        # a manager of 0.8 would take a patch of the inner addresses for no change, and count versions differently
-        if node is None or (node.volumes, node.description.inner_addresses) == (volumes, description.inner_addresses):
+        if node is None or node.volumes == volumes:
             return [*ends, *records, PatchNode(id=node_id, status=status, description=description)]
         changed = replace(node, volumes=volumes, description=description, status=status or node.status)
         return [*ends, *records, *plan_volume_list(view, node, changed)]

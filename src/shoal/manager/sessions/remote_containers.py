@@ -131,7 +131,7 @@ class RemoteContainer:
 
     async def log_batches(self, options: LogOptions) -> AsyncGenerator[Sequence[LogLine], None]:
         """Yield log lines, oldest first, in batches; with `follow` until the container stops."""
-        await self._end.send(ReadLogs(task_id=self._task_id, options=options, takes_batches=True))
+        await self._end.send(ReadLogs(task_id=self._task_id, options=options))
         while True:
             match await self._end.receive():
                 case LogBatchReply(lines=lines):

@@ -149,8 +149,6 @@ class Session:
                 heartbeat_period_seconds=period_seconds,
                 wants_heartbeats=self.has_heartbeats,
                 takes_upkeep=monitoring is not None,
-                takes_paths=monitoring is not None,
-                takes_shutdown=True,
                 leads_since_ns=self._leads_since_ns,
             )
         )

@@ -16,7 +16,7 @@ import structlog
 
 from shoal.core.cluster.recovery import REHEARSAL_VARIABLE, is_rehearsal
 from shoal.core.cluster.shutdown import shutdown_stage
-from shoal.core.data.volumes.keeping import has_keeping_changed, may_end_upgrade, with_keeping
+from shoal.core.data.volumes.keeping import has_keeping_changed, with_keeping
 from shoal.core.deployments.folder_versions import with_folder_versions
 from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.prefetch import has_new_image
@@ -25,7 +25,6 @@ from shoal.core.networks.kinds import OVERLAY_DRIVER
 from shoal.core.settings.service import PRIMARY
 from shoal.core.tasks.as_in_compose import for_its_node
 from shoal.core.tasks.draining import has_drain_changed, with_current_drain
-from shoal.core.versions import is_upgraded
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.reconciler import CRASH_RETRY_SECONDS
 from shoal.manager.sessions.network_feed import NetworkChanges, NetworkFeed
@@ -355,7 +354,6 @@ class SessionFeed:
                             self._notify_task(node_id, change.id)
             elif change.kind == "node":
                 self._notify_node(change.id)
-                self._notify_after_upgrade(change)
                 if _managers_differ(change.old, change.new):
                     self._notify_all(node=True)
                 elif change.old is None or change.new is None:
@@ -365,12 +363,6 @@ class SessionFeed:
             elif any(has(change.old, change.new) for has in (has_drain_changed, has_new_image, has_keeping_changed)):
                 self._notify_tasks(tuple(task.id for task in self._store.view.tasks_of_service(change.id)))
         self._notify_network(network_changes)
-
-    def _notify_after_upgrade(self, change: Change) -> None:
-        """Let the tasks that an earlier release has started keep their anonymous volumes."""
-        view = self._store.view
-        if may_end_upgrade(change.old, change.new) and is_upgraded(view):
-            self._notify_tasks(tuple(task.id for task in view.find(Task) if task.anonymous_volumes))
 
     def _update_pace(self) -> None:
         """Tell all nodes if the number of nodes now calls for more or fewer signs of life."""

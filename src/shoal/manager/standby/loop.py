@@ -16,7 +16,6 @@ from shoal.core.standby.copies import (
 from shoal.core.standby.leases import awaits_failover, wanted_lease
 from shoal.core.standby.pooling import is_standby_on
 from shoal.core.tasks.reachability import is_down
-from shoal.core.versions import is_outdated, is_upgraded
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
@@ -92,10 +91,10 @@ class Standbys:
     def _work_for_node(self, view: View, node: Node, now_ns: int) -> Iterator[tuple[Hashable, Work]]:
         if awaits_failover(view, node, now_ns):
             yield (node.id, "failover"), partial(self._leases.fail_over, node.id)
-        if is_down(node) or is_outdated(node):
+        if is_down(node):
             return
         has_pool = node.description.has_pool or NODE_POOLS.get(view, node.id) is not None
-        if has_pool or (is_standby_on(view) and is_upgraded(view)):
+        if has_pool or is_standby_on(view):
             yield (node.id, "pool", is_standby_on(view)), partial(self._tend, node.id)
         lease = wanted_lease(view, node.id)
         if lease is not None or node.id in self._leases.leased_ids or POOL_LEASES.get(view, node.id) is not None:

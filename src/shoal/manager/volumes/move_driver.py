@@ -230,7 +230,6 @@ class MoveDriver:
                 volume=volume,
                 may_have_links=state.may_have_links,
                 is_last=is_last,
-                with_ledgers=is_folder(volume),
             )
             flaws.append(await relay_pass(self._streams, move, send, count))
             if not is_last:

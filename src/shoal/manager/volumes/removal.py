@@ -8,7 +8,6 @@ from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import users_on
 from shoal.core.data.volumes.moves.requests import refuse_conflicting_move
 from shoal.core.tasks.reachability import is_down
-from shoal.core.versions import check_upgraded, is_outdated
 from shoal.errors import Conflict, NotFound
 from shoal.manager.lookup import find_node
 from shoal.manager.volumes.nodes import request_of_node
@@ -32,7 +31,6 @@ async def remove_volume(work: DataWork, name: str, node_reference: str) -> None:
 async def remove_replaced(work: DataWork, name: str, node_reference: str) -> None:
     """Remove the earlier data of a volume from one node, or from all that aren't down."""
     view = work.store.view
-    check_upgraded(view)
     refuse_conflicting_move(view, (name,), ())
     nodes = [find_node(view, node_reference)] if node_reference else reachable_nodes(view.nodes())
     if not await remove_copies(work, (name,), nodes):
@@ -40,8 +38,7 @@ async def remove_replaced(work: DataWork, name: str, node_reference: str) -> Non
 
 
 def reachable_nodes(nodes: Iterable[Node]) -> list[Node]:
-    """A node of 0.8 removes its copies after a day, and can't be asked to."""
-    return [node for node in nodes if not is_down(node) and not is_outdated(node)]
+    return [node for node in nodes if not is_down(node)]
 
 
 async def remove_copies(work: DataWork, names: tuple[str, ...], nodes: Collection[Node]) -> int:

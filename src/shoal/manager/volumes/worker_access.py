@@ -11,7 +11,6 @@ from shoal.core.data.backups.known_repositories import address_key
 from shoal.core.data.backups.repository import WRONG_PASSWORD, for_workers
 from shoal.core.data.backups.subjects import find_repository
 from shoal.core.settings.service import BACKUP_REPOSITORY
-from shoal.core.versions import check_upgraded, is_outdated
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable
 from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.work import DataWork
@@ -68,9 +67,6 @@ async def _add_password(work: DataWork, node_id: str, call: calls.AddPassword) -
     own_id, address = work.state_source.node_id, call.repository.address
     if address.startswith("/"):
         # The directory may be on the worker's own disk.
-        # Only this worker has to know the calls: a dead manager of the predecessor must not block a restore.
-        if (worker := work.store.view.node(node_id)) is not None and is_outdated(worker):
-            check_upgraded(work.store.view)
         found = await request_of_node(work, node_id, calls.ExchangeKeyFiles(directory=address))
         added = await request_of_node(work, own_id, replace(call, key_files=found.files))
         await request_of_node(work, node_id, calls.ExchangeKeyFiles(directory=address, added=added.files))

@@ -78,8 +78,6 @@ class Receiving(Struct, tag="receiving"):
     copy_id: str = ""
     may_have_links: bool = False
     is_adopted: bool = False
-    # a leader of 0.8 needs this to be true for a folder
-    takes_ledgers: bool = False
 
 
 class RunWanted(Struct, tag="run-wanted"):
@@ -212,8 +210,6 @@ class SendCopy(Struct, Call[PassEnded], tag="send-copy"):
     volume: str
     may_have_links: bool
     is_last: bool = False
-    # a node of 0.8 needs this to be true for a folder
-    with_ledgers: bool = False
 
 
 class SealCopy(Struct, Call[Receiving], tag="seal-copy"):
@@ -361,8 +357,7 @@ class SaveSnapshots(Struct, Call[SnapshotsFound], tag="save-snapshots"):
     """Makes a backup. Answered by `SnapshotsFound`; before that by `StopWanted` if the consistency is `stop`.
 
     `wanted`: the snapshots to make, all of one kind. A dump is the output of `command` in the task; the swarm's state
-    is `content`. `stop_seconds`: how long the tasks may take to stop. The node has just answered `OpenRepository`,
-    and one of 0.8 needs `is_open` to say so.
+    is `content`. `stop_seconds`: how long the tasks may take to stop. The node has just answered `OpenRepository`.
     """
 
     repository: Repository
@@ -373,7 +368,6 @@ class SaveSnapshots(Struct, Call[SnapshotsFound], tag="save-snapshots"):
     task_id: str = ""
     command: str = ""
     content: bytes = b""
-    is_open: bool = False
     # the volumes and folders that are saved whatever their stamps say
     unchecked: tuple[str, ...] = ()
 

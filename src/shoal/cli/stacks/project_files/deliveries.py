@@ -35,7 +35,7 @@ def decide_deliveries(
     """Return the deliveries by the sources in this checkout. Raises InvalidArgument."""
     mounted = {mount["Source"] for spec in stack.services.values() for mount in bind_mounts(spec)}
     names = {path: name for path, name in names_of_paths(project).items() if path in mounted}
-    stored = find_folders(current.client, stack, names) or {}
+    stored = find_folders(current.client, stack, names)
     sources = {}
     for path, name in names.items():
         source = _source(project, stack, current, path, name, stored.get(name, {}))
@@ -100,7 +100,7 @@ def _source(project: Project, stack: Stack, current: CurrentStack, path: str, na
 
 
 def _is_stack_folder(current: CurrentStack, name: str, stored: Json) -> bool:
-    """The deployed services tell it for a stack without a record, and if the manager is too old to say."""
+    """The deployed services tell it for a stack without a record."""
     specs = [item["Spec"] for item in current.by_kind["service"].values()]
     is_filled = any(not sent.is_mounted for sent in deployed_files(current, name))
     return bool(stored.get("IsStored")) or is_filled or stored.get("Path") in _written_paths(specs)

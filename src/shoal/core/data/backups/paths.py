@@ -8,7 +8,6 @@ from shoal.core.data.backups.restores import restore_nodes
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.moves.requests import refuse_conflicting_move
 from shoal.core.services.data_sources import all_mounts, is_folder
-from shoal.core.versions import check_upgraded
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict, InvalidArgument
 from shoal.model.objects import Node
@@ -33,7 +32,6 @@ def path_in_volume(view: SwarmView, volume: str, given: str) -> str:
 
 def node_for_path(view: SwarmView, volume: str, chosen: Node | None) -> Node:
     """Return the node whose copy gets the files. Raises InvalidArgument, Conflict."""
-    check_upgraded(view)
     holder, target = restore_nodes(view, volume, chosen)
     if holder is None or holder.id != target.id:
         raise Conflict(f"--path needs the node that has {volume}: leave out --node, or restore the whole volume")

@@ -10,12 +10,11 @@ from shoal.core.services.defaults import is_replicated
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.shared_storage import may_grow
 from shoal.core.settings.service import ONE_OFF, REPLACEABLE
-from shoal.core.versions import is_outdated, is_upgraded
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import mount_point
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
-from shoal.model.objects import Node, Service, Task
+from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
 
 # Every JVM writes to /tmp, which Spring's images make a volume. No site should wait for its host because of that.
@@ -49,10 +48,9 @@ def with_keeping(view: SwarmView, task: Task) -> Task:
     service = view.service(task.service_id)
     if service is None:
         return task
-    # only a task with such volumes is worth a look at all nodes
     if not task.anonymous_volumes and not task.status.kept_volumes:
         return task
-    keeps_volumes = is_single_server(service) and not is_superseded(view, task) and is_upgraded(view)
+    keeps_volumes = is_single_server(service) and not is_superseded(view, task)
     if keeps_volumes and not task.replaces:
         task = replace(task, inherited_volumes=_written_by_others(view, task))
     return replace(task, keeps_volumes=keeps_volumes)
@@ -71,12 +69,3 @@ def has_keeping_changed(old: object, new: object) -> bool:
         return False
     has_rewritten_spec = old.spec_version == new.spec_version and old.spec is not new.spec and old.spec != new.spec
     return has_rewritten_spec or is_single_server(old) != is_single_server(new)
-
-
-def may_end_upgrade(old: object, new: object) -> bool:
-    """Whether an object is a node that has held up the upgrade, and may have ceased to."""
-    if not isinstance(old, Node) or not old.has_described_itself or not is_outdated(old):
-        return False
-    if not isinstance(new, Node) or not is_outdated(new):
-        return True
-    return old.status.state != new.status.state or (old.manager_status is None) != (new.manager_status is None)

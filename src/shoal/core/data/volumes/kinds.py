@@ -31,7 +31,6 @@ from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.mount_names import names_of_mount
 from shoal.core.services.stack import follows_compose
 from shoal.core.settings.service import AUTOSCALE, ONE_OFF, QUORUM, VOLUME_KIND
-from shoal.core.versions import is_upgraded
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_within, mount_point
 from shoal.model.base import Struct, replace
@@ -113,8 +112,6 @@ class VolumeKinds:
             return KindDecision(kind=VolumeKind.OTHER, reason="no two tasks of one program write to it")
         if any(sighting.has_lasting_lock for sighting in sightings):
             return KindDecision(kind=VolumeKind.OTHER, reason="a task holds a lock in it")
-        if not is_upgraded(self._view):
-            return KindDecision(kind=VolumeKind.OTHER, reason="nodes of the earlier release don't say what it holds")
         return KindDecision(kind=VolumeKind.FILES, reason=sharing)
 
     def _sharing(self, users: list[_User]) -> str:

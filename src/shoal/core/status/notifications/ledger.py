@@ -81,7 +81,7 @@ class Notification(Struct):
 
 
 ENTRIES = RecordKind("alert", Entry)
-# A leader of the first version would announce the end of any other kind, since it never finds one.
+# After an undone upgrade, a leader of 0.9 can only change or end an entry in the topic that its kind has here.
 FIRST_KINDS = frozenset(
     ("backup", "certificate", "crashes", "data", "disk", "gateway", "node", "quorum", "registry", "release", "replicas")
 )
