@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from wcwidth import wcswidth
 
 from shoal.language.tables import NARROW_GAP, NARROWEST_COLUMN, fit_rows, table_text
 
@@ -25,3 +27,12 @@ def test_a_table_fits(data: st.DataObject, head: list[str], width: int) -> None:
     assert max(map(len, text.splitlines())) <= max(width, (NARROWEST_COLUMN + NARROW_GAP) * len(head) - NARROW_GAP)
     if max(map(len, table_text(rows).splitlines())) <= width:
         assert text == table_text(rows)
+
+
+@pytest.mark.parametrize("width", [None, 30])
+def test_chinese_text_shifts_no_column(width):
+    rows = [["NAME", "ERROR", "NODE"], ["商店_网站", "磁盘已满" * 5, "m1"], ["cafe\u0301", "none", "m2"]]
+    lines = table_text(rows, width).splitlines()
+    before_last_column = [line.rpartition(" ")[0] for line in lines]
+    assert len(set(map(wcswidth, before_last_column))) == 1
+    assert max(map(wcswidth, lines)) <= (width or 80)

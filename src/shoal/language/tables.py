@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from shoal.language.texts import ellipsis
+from shoal.language.texts import fit_to_width, width_of
 
 MIN_COLUMN = 10
 COLUMN_GAP = 3
@@ -41,15 +41,15 @@ def table_text(rows: Sequence[Sequence[str]], width: int | None = None, paint: P
     lines = []
     for number, row in enumerate(rows):
         cells = [
-            (paint(column, cell) if paint is not None and number else cell) + " " * (widths[column] - len(cell))
+            (paint(column, cell) if paint is not None and number else cell) + " " * (widths[column] - width_of(cell))
             for column, cell in enumerate(row)
         ]
-        lines.append("".join(cells[:-1]) + cells[-1].removesuffix(" " * (widths[-1] - len(row[-1]))))
+        lines.append("".join(cells[:-1]) + cells[-1].removesuffix(" " * (widths[-1] - width_of(row[-1]))))
     return "\n".join(lines) + "\n"
 
 
 def _widths(rows: Sequence[Sequence[str]]) -> list[int]:
-    return [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
+    return [max(width_of(row[column]) for row in rows) for column in range(len(rows[0]))]
 
 
 def _line_width(widths: Sequence[int], gap: int, minimum: int) -> int:
@@ -71,7 +71,7 @@ def fit_rows(rows: Sequence[Sequence[str]], width: int) -> list[list[str]]:
                 break
             widths[max(wider, key=widths.__getitem__)] -= 1
             excess -= 1
-    return [[ellipsis(cell, most) for cell, most in zip(row, widths, strict=True)] for row in rows]
+    return [[fit_to_width(cell, most) for cell, most in zip(row, widths, strict=True)] for row in rows]
 
 
 def _narrowing_order(rows: Sequence[Sequence[str]]) -> list[dict[int, int]]:

@@ -86,9 +86,29 @@ def shorten_id(identity: str) -> str:
     return identity.removeprefix("sha256:")[:SHORT_ID_LENGTH]
 
 
+def width_of(text: str) -> int:
+    """Return how many columns of a terminal a text takes. A Chinese character takes two."""
+    if text.isascii():
+        return len(text)
+    # most tables need no library, and it would slow the start of every command
+    import wcwidth
+
+    return wcwidth.width(text, control_codes="ignore")
+
+
 def ellipsis(text: str, most: int) -> str:
     """Truncate a text to `most` characters, ending with an ellipsis."""
     return text if len(text) <= most else text[: most - 1] + "…"
+
+
+def fit_to_width(text: str, columns: int) -> str:
+    """Like `ellipsis`, for a number of a terminal's columns."""
+    if width_of(text) <= columns:
+        return text
+    kept = text[: columns - 1]
+    while kept and width_of(kept) >= columns:
+        kept = kept[:-1]
+    return f"{kept}…"
 
 
 def go_utc_text(text: str) -> str:

@@ -19,12 +19,3 @@ def verifying_context(cafile: Path | str | None = None, cadata: str | None = Non
     # Python 3.13 began to demand extensions that private authorities often omit; a new Python must not cut a node off
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context
-
-
-def host_authorities(further_file: str | None = None) -> bytes:
-    """Return in PEM what `host_context` trusts, for a library that takes only one file."""
-    paths = ssl.get_default_verify_paths()
-    files = [Path(name) for name in (paths.cafile, further_file) if name]
-    # OpenSSL finds the certificates of a folder by the hashes in their names
-    files += Path(paths.capath).glob("????????.[0-9]") if paths.capath else ()
-    return b"\n".join(file.read_bytes() for file in files if file.is_file())

@@ -79,10 +79,8 @@ def spawn_detached(command: Sequence[str], environment: Mapping[str, str], actio
     It gets no descriptors but the standard ones and those that `actions` copy.
     """
     actions = [*actions, *_closing_all_but({each[2] for each in actions if each[0] == os.POSIX_SPAWN_DUP2})]
-    try:
-        return os.posix_spawnp(command[0], list(command), environment, file_actions=actions, setsid=True)
-    except NotImplementedError:
-        pid = os.posix_spawnp("setsid", ["setsid", *command], environment, file_actions=actions)
+    # not every build of Python has `setsid=True`
+    pid = os.posix_spawnp("setsid", ["setsid", *command], environment, file_actions=actions)
     # callers may signal the new group at once
     while os.getsid(pid) != pid and os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
         time.sleep(_POLL_SECONDS)

@@ -65,6 +65,16 @@ def format_time(nanoseconds: int) -> str:
     return f"{text}.{digits}Z" if digits else f"{text}Z"
 
 
+def format_time_seconds(nanoseconds: int) -> str:
+    """Format a time as RFC 3339 without a fraction: `2027-01-08T09:30:00Z`."""
+    return f"{_whole_seconds(nanoseconds // SECOND_NS)}Z"
+
+
+def moment_text(nanoseconds: int) -> str:
+    """Format a time for a sentence: `2027-01-08 09:30:00 UTC`."""
+    return f"{_whole_seconds(nanoseconds // SECOND_NS).replace('T', ' ')} UTC"
+
+
 def format_time_fixed(nanoseconds: int) -> str:
     """Format a time as RFC 3339 with exactly nine digits, as in log lines."""
     seconds, fraction = divmod(nanoseconds, SECOND_NS)

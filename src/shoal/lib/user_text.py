@@ -9,7 +9,7 @@ from shoal.errors import InvalidArgument
 _LINE_END = re.compile(r"\r\n?|\n")
 
 
-def decode_text(content: bytes, origin: str) -> str:
+def decode_text(content: bytes, origin: str, *, allows_zeros: bool = False) -> str:
     """Decode as UTF-8, or in the encoding of the byte-order mark: Windows PowerShell writes UTF-16.
 
     Raises:
@@ -25,7 +25,7 @@ def decode_text(content: bytes, origin: str) -> str:
         line = error.object.count(b"\n", 0, error.start) + 1
     else:
         # zeros are valid UTF-8, and are what `>>` in PowerShell leaves when it appends UTF-16
-        if "\0" not in text:
+        if allows_zeros or "\0" not in text:
             return text
         line = text.count("\n", 0, text.index("\0")) + 1
     raise InvalidArgument(f"{origin}, line {line} is not text in UTF-8: save the file in that encoding")

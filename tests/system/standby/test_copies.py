@@ -126,10 +126,8 @@ def test_data_enters_the_pool_survives_its_host_and_leaves_the_pool(tmp_path: Pa
         places = {each["Pool"] for each in get(third, "/shoal/snapshots?volume=shop_data")}
         assert {place for place in places if "deployment 3" in place} == {f"before deployment 3, on {standby.name}"}
 
-        assert get(third, "/shoal/swarm/levels")["UsesPools"]
         third.shoal("swarm", "update", "--standby=false")
         wait_for(lambda: not any((node.data_root / "pool").exists() for node in (home, standby, third)), "no pool", 120)
-        wait_for(lambda: not get(third, "/shoal/swarm/levels")["UsesPools"], "an upgrade can be undone again")
         home_of(lab, third, "shop_db")
         assert rows(third) == {"a b d"}
         assert BTRFS not in filesystems(third)

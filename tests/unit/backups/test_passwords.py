@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 
-from shoal.cli.commands.swarm import first_line
+from shoal.cli.commands.swarm import _read_backup
 from shoal.core.data.backups.repository import parse_repository, password_warning
 from shoal.daemon.swarm.backup import BackupHead, open_as_written_down, seal
+from shoal.errors import Unauthenticated
 from shoal.model.backups import Repository
 
 
@@ -64,14 +67,25 @@ def test_the_passphrase_of_a_backup_file(saved: str, given: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("saved_as", "read_as"), [("utf-8", "utf-8"), ("utf-8", "cp1252"), ("utf-8-sig", "cp1251"), ("utf-16", "cp1252")]
+    ("passphrase", "saved_as", "read_as"),
+    [
+        ("Grüße", "utf-8", "cp1252"),
+        ("Grüße", "utf-8-sig", "cp1251"),
+        ("plain", "utf-16", "cp1252"),
+        ("plain", "utf-16-le", "cp1252"),
+        ("口令", "utf-8", "cp936"),
+    ],
 )
-def test_a_passphrase_file_opens_its_backup_whichever_locale_has_read_it(tmp_path, saved_as: str, read_as: str) -> None:
-    file = tmp_path / "passphrase"
-    file.write_bytes("Grüße\r\n".encode(saved_as))
+def test_a_misread_passphrase_opens_its_backup_as_the_error_says(tmp_path, passphrase, saved_as, read_as) -> None:
+    file, backup = tmp_path / "passphrase.txt", tmp_path / "swarm.backup"
+    file.write_bytes(f"{passphrase}\r\n".encode(saved_as))
     head = BackupHead(
         cluster_id="c", node_id="n", index=1, term=1, listen_address="", advertise_address="", made_at_ns=0
     )
-    backup = b"".join(seal(file.read_text(read_as).splitlines()[0], head, iter([b"state"])))
-    assert first_line(str(file), "--passphrase-file") == "Grüße"
-    assert open_as_written_down("Grüße", backup).state == (b"state",)
+    backup.write_bytes(b"".join(seal(file.read_text(read_as).splitlines()[0], head, iter([b"state"]))))
+    with pytest.raises(Unauthenticated) as refusal:
+        open_as_written_down(passphrase, backup.read_bytes())
+    remedy = refusal.value.message.split("`")[1].replace("CP1252", read_as.upper())
+    subprocess.run(remedy, shell=True, cwd=tmp_path, check=True)
+    given = _read_backup(str(backup), False, {"snapshot": "", "passphrase_file": str(tmp_path / "misread.txt")})
+    assert open_as_written_down(*given).state == (b"state",)

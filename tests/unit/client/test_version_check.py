@@ -34,9 +34,9 @@ def daemon(tmp_path, component, version):
 
 
 def test_an_older_manager_gets_no_request_that_it_might_misread(tmp_path):
-    with daemon(tmp_path, "Shoal", "0.7.0") as (client, asked):
+    with daemon(tmp_path, "Shoal", "0.8.0") as (client, asked):
         client.get("/services")
-        with pytest.raises(ShoalError, match=r"runs Shoal 0\.7\.0.*install Shoal 0\.8 there first"):
+        with pytest.raises(ShoalError, match=r"runs Shoal 0\.8\.0.*install Shoal 0\.9 there first"):
             client.post("/shoal/stacks/shop/rollback")
     assert asked == ["/services", "/version"]
 

@@ -101,13 +101,3 @@ def test_nothing_is_undone_once_the_earlier_version_cannot_read_the_state(formed
     formed.hosts["a"].kept.clear()
     with pytest.raises(ShoalError, match="a: hasn't kept Shoal 1"):
         run(undo)
-
-
-def test_nothing_is_undone_while_data_is_in_a_pool(formed, run):
-    run(upgrade)
-    formed.answers["/shoal/swarm/levels"].update(UsesPools=True)
-    with pytest.raises(ShoalError, match="swarm update --standby=false"):
-        run(undo)
-    assert formed.events == []
-    formed.answers["/shoal/swarm/levels"].update(UsesPools=False)
-    assert run(undo) == UNDONE

@@ -16,7 +16,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from shoal.core.data.backups.variables import read_variables
+from shoal.core.data.backups.repository import parse_repository
 from shoal.lib.user_text import as_utf8
 from shoal.recipes import postgres
 from shoal.recipes.postgres.applying import member_obstacle
@@ -26,7 +26,7 @@ from shoal.recipes.postgres.records import DAY_SECONDS, Failure, History, Report
 from shoal.recipes.postgres.server import PUSH_WAL, reset_altered
 from shoal.recipes.postgres.steps import RecipeStep, next_step
 from shoal.recipes.postgres.storage.archive import Archive
-from shoal.recipes.postgres.storage.bucket import Bucket, read_secret
+from shoal.recipes.postgres.storage.bucket import Bucket
 from shoal.recipes.postgres.storage.chain import Backup, choose_backups, due_backup, holes
 
 SECOND = History("2", generation=2, version=17, members=1, origin="from: a", began_at=200, saved_until=300)
@@ -123,8 +123,9 @@ def test_an_import_changes_roles_and_never_rows():
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("line", ["A=b c", "export A = 'b # c' # d\r\n", 'A="b"', "A=b#c", "A=b # c", "A=b=='"])
 def test_the_secret_is_read_as_for_other_backups(line, encoding):
-    content = line.encode(encoding)
-    assert read_secret(as_utf8(content))["A"] == next(read_variables(content, "")).value
+    others = "RESTIC_REPOSITORY=s3:https://s3.example/shop\nAWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\n"
+    content = (others + line.replace("A", "RESTIC_PASSWORD", 1)).encode(encoding)
+    assert Bucket(as_utf8(content)).password == parse_repository(content, "").password
 
 
 @pytest.mark.parametrize(

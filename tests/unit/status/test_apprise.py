@@ -5,6 +5,7 @@ import email
 import email.policy
 import json
 import socket
+import ssl
 import subprocess
 import sys
 
@@ -177,3 +178,28 @@ def test_slack_s_format_fits_into_discord():
     notification = Notification(id="1", state="raised", kind="a", subject="", text="<" * 300)
     text = json.loads(render("slack", notification, "", ["\N{FISH}" * 300] * 5).body)["text"]
     assert 3990 < len(text.encode("utf-16-le")) <= 4000
+
+
+@pytest.mark.parametrize("variable", ["SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"])
+def test_a_private_authority_is_trusted_once_the_host_does(tmp_path, monkeypatch, variable):
+    make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=alerts -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run([*make.split(), "-keyout", "key", "-out", "root"], cwd=tmp_path, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "root", tmp_path / "key")
+    arrived = []
+
+    async def answer(request):
+        arrived.append(await request.json())
+        return web.json_response({})
+
+    async def run():
+        server = web.Server(answer)
+        async with await asyncio.get_running_loop().create_server(server, "127.0.0.1", ssl=context) as listener:
+            url = f"jsons://127.0.0.1:{listener.sockets[0].getsockname()[1]}"
+            with pytest.raises(MessageRefused):
+                await post(url, REQUEST)
+            monkeypatch.setenv(variable, str(tmp_path / "root"))
+            await post(url, REQUEST)
+
+    asyncio.run(run())
+    assert len(arrived) == 1

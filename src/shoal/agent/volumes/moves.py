@@ -49,11 +49,22 @@ class NodeMoves:
     async def handle(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> None:
         """Answer a request. Raises ShoalError."""
         try:
-            async with self._locks[getattr(call, "move_id", None) or getattr(call, "volume", None) or str(id(call))]:
+            async with self._lock_for(call):
                 response = await self._handle_call(end, receive, call)
         except OSError as error:
             raise ShoalError(f"on {socket.gethostname()}: {error}") from None
         await end.send(response or Done())
+
+    def _lock_for(self, call: calls.DataCall) -> contextlib.AbstractAsyncContextManager[object]:
+        """The steps of one move run one after the other, and so do the passes over one volume."""
+        match call:
+            case calls.CheckTarget() | calls.SealCopy() | calls.ReceiveCopy() if call.move_id:
+                return self._locks[call.move_id]
+            case calls.AdoptCopies() | calls.DiscardCopies():
+                return self._locks[call.move_id]
+            case calls.SendCopy():
+                return self._locks[call.volume]
+        return contextlib.nullcontext()
 
     async def _handle_call(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> calls.DataResponse | None:
         match call:

@@ -16,6 +16,7 @@ from shoal.cli.volumes.listing import ago
 from shoal.cli.volumes.progress import Display, answers, follow_move, full_name, print_replaced, volume_path
 from shoal.client.connection import Client
 from shoal.errors import InvalidArgument, ShoalError
+from shoal.lib.units import moment_text, parse_time_ns
 
 SWARM = "(swarm)"
 SHORT_ID_CHARACTERS = 8
@@ -123,7 +124,7 @@ def list_snapshots(name: str, format: str | None, node: str | None, repository: 
         Column("Volume", "VOLUME", lambda item: item["Volume"]),
         Column("Kind", "KIND", lambda item: item["Kind"]),
         Column("Task", "TASK", lambda item: f"{item['Service']}.{item['Slot']}" if item["Slot"] else ""),
-        Column("Time", "TIME (UTC)", lambda item: item["Time"][:19].replace("T", " ")),
+        Column("Time", "TIME (UTC)", lambda item: moment_text(parse_time_ns(item["Time"])).removesuffix(" UTC")),
         Column("Age", "AGE", lambda item: ago(item["Time"])),
     ]
     snapshots = client.get("/shoal/snapshots", query)

@@ -17,7 +17,7 @@ from shoal.core.data.backups.repository import parse_repository
 from shoal.daemon.swarm.backup import open_backup
 from shoal.engine.backups import SEALED_STATE_KEY_FILE, STATE_FILE, STATE_KEY_FILE, Restic
 from shoal.errors import InvalidArgument, NotFound, ShoalError, Unauthenticated
-from shoal.lib.units import format_time
+from shoal.lib.units import moment_text
 from shoal.model.backups import STATE
 from shoal.raft.sealing import DecryptionFailed
 
@@ -52,7 +52,7 @@ def fetch_state(file: str, snapshot_id: str, earlier_password: str) -> SavedStat
                 "and see what there is with shoal volume backups --repository SECRET"
             )
         newest = of_one_swarm(found, None)[-1]
-        click.echo(f"Restoring snapshot {newest.id[:8]} of {format_time(newest.at_ns)[:19]} UTC.")
+        click.echo(f"Restoring snapshot {newest.id[:8]} of {moment_text(newest.at_ns)}.")
         content, candidates = await restic.read(newest.id, STATE_FILE), [earlier_password, *repository.passwords]
         # no passphrase is saved where workers could read it
         with contextlib.suppress(ShoalError):

@@ -14,7 +14,7 @@ from shoal.cli.session import Column, confirm_removal, connect, print_list
 from shoal.cli.stacks.stored_variables import path_of, stored_variables
 from shoal.core.variables.changes import check_stack_name, check_variables, none_stored
 from shoal.errors import InvalidArgument
-from shoal.lib.units import format_time
+from shoal.lib.units import format_time_seconds
 from shoal.lib.user_files import read_limited
 from shoal.lib.user_text import decode_text
 from shoal.model.variables import StoredVariables, Variable, VariableEdit
@@ -81,7 +81,7 @@ def pull(name: str | None, **given: Any) -> None:
 def list_variables(name: str | None, **given: Any) -> None:
     columns = [
         Column("Name", "NAME", lambda each: each.name),
-        Column("Changed", "CHANGED", lambda each: f"{format_time(each.changed_at_ns)[:19]}Z"),
+        Column("Changed", "CHANGED", lambda each: format_time_seconds(each.changed_at_ns)),
         Column("By", "BY", lambda each: each.author),
     ]
     variables = _stored(_stack(name, given), with_values=False).variables

@@ -25,7 +25,8 @@ from shoal.core.settings.swarm import ENCRYPT_NETWORKS, STANDBY, STANDBY_FAILOVE
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.values import parse_external_ca, parse_int, parse_node_address, parse_positive_duration, parse_uint
 from shoal.lib.files import write_stream
-from shoal.lib.user_files import read_user_text
+from shoal.lib.user_files import read_user_bytes, read_user_text
+from shoal.lib.user_text import decode_text
 from shoal.model.netstate import WIREGUARD_PORT
 
 _HERE = "shoal.cli.commands.swarm"
@@ -365,12 +366,13 @@ def _print_traefik_routes(client: Client) -> None:
 _PASSPHRASE = flag("--passphrase-file", "file", "File whose first line encrypts the backup (default: the unlock key)")
 
 
-def first_line(path: str | None, flag_name: str) -> str:
+def first_line(path: str | None, flag_name: str, *, allows_zeros: bool = False) -> str:
     if path is None:
         return ""
-    lines = read_user_text(path, f"{flag_name} {path}").splitlines()
+    origin = f"{flag_name} {path}"
+    lines = decode_text(read_user_bytes(path, origin), origin, allows_zeros=allows_zeros).splitlines()
     if not lines or not lines[0]:
-        raise InvalidArgument(f"{flag_name} {path}: its first line is empty")
+        raise InvalidArgument(f"{origin}: its first line is empty")
     return lines[0]
 
 
@@ -403,7 +405,11 @@ def _read_backup(file: str, has_unlock_key: bool, given: Mapping[str, Any]) -> t
     """Return the passphrase and the content of a backup file."""
     if given["snapshot"]:
         raise InvalidArgument("--snapshot needs --repository")
-    secret = _prompt_for_key() if has_unlock_key else first_line(given["passphrase_file"], "--passphrase-file")
+    if has_unlock_key:
+        secret = _prompt_for_key()
+    else:
+        # a backup is sealed with zeros if its passphrase was in UTF-16, and was read in a code page
+        secret = first_line(given["passphrase_file"], "--passphrase-file", allows_zeros=True)
     if not secret:
         raise InvalidArgument("use --passphrase-file, or --unlock-key for a backup made without a passphrase")
     try:

@@ -18,7 +18,7 @@ from shoal.client.dialing import TLS_PORT
 from shoal.errors import InvalidArgument
 from shoal.language.values import parse_positive_duration
 from shoal.lib.addresses import join_address
-from shoal.lib.units import parse_time_ns
+from shoal.lib.units import format_time_seconds, parse_time_ns
 
 _HERE = "shoal.cli.commands.token"
 
@@ -82,7 +82,7 @@ def _column(key: str, heading: str) -> Column:
 
 
 def _time_column(key: str, heading: str) -> Column:
-    return Column(key, heading, lambda item: f"{item[key][:19]}Z" if item[key] else "")
+    return Column(key, heading, lambda item: format_time_seconds(parse_time_ns(item[key])) if item[key] else "")
 
 
 @command("ls", "[OPTIONS]", "List tokens")

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import click
 
 from shoal.cli.screen import GREEN, RED, YELLOW, overwriting, paint, redraws, terminal_width
-from shoal.language.texts import ellipsis
+from shoal.language.texts import fit_to_width
 from shoal.lib.safe_text import printable_line
 
 DONE, FAILED, NOTED, WORKING = "✓", "✗", "!", " "
@@ -59,7 +59,7 @@ class Board:
         if len(rows) > height:
             unfinished_first = sorted(rows, key=lambda row: row.mark == DONE)
             rows = unfinished_first[:height]
-        self._draw([self._line(row, ellipsis(printable_line(row.text), self._text_width)) for row in rows])
+        self._draw([self._line(row, fit_to_width(printable_line(row.text), self._text_width)) for row in rows])
 
     def close(self, rows: list[Row]) -> None:
         """Show the rows for the last time, with all their text."""

@@ -28,7 +28,7 @@ from shoal.client.connection import Client
 from shoal.core.settings.service import SCHEDULE, has_schedule
 from shoal.core.tasks.waits import FOR_DAMAGED_DATA, FOR_MISSING_DATA
 from shoal.errors import ShoalError
-from shoal.language.texts import ellipsis
+from shoal.language.texts import fit_to_width
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.lib.safe_text import printable_line
 from shoal.model.states import AWAITS_NEXT_RUN
@@ -72,7 +72,7 @@ class ProgressScreen:
         if self._quiet or lines == self._shown:
             return
         if self._width is not None:
-            fitted = [_painted(ellipsis(printable_line(line), self._width - 1)) for line in lines]
+            fitted = [_painted(fit_to_width(printable_line(line), self._width - 1)) for line in lines]
             text = overwriting(len(self._shown), fitted)
             click.echo(text.encode(sys.stdout.encoding, "replace"), nl=False)
         else:

@@ -15,7 +15,7 @@ from shoal.errors import ShoalError
 from shoal.language.texts import age_text
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
-from shoal.lib.units import SECOND_NS, parse_time_ns
+from shoal.lib.units import SECOND_NS, moment_text, parse_time_ns
 from shoal.model.status.finding import RISK
 from shoal.model.status.remedies import RemedyStep, single_step
 
@@ -84,7 +84,7 @@ def _plain_lines(findings: Sequence[Json], *, is_red: bool) -> Iterator[str]:
 
 
 def time_text(timestamp: str) -> str:
-    return f"{timestamp[:19].replace('T', ' ')} UTC"
+    return moment_text(parse_time_ns(timestamp))
 
 
 def silence_text(silence: Json) -> str:

@@ -9,6 +9,7 @@ from functools import partial
 
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.host_paths import is_data_folder, mount_point
+from shoal.language.image_reference import is_image_reference, parse_reference
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig, ImageRecord
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
@@ -117,7 +118,7 @@ def anonymous_volumes(config: ContainerConfig) -> dict[str, str]:
 
 def with_undeclared_volume(config: ContainerConfig, image: ImageRecord) -> ContainerConfig:
     """Return a task's config with an anonymous volume for a server that would otherwise save into its container."""
-    repository = config.image.partition("@")[0].rpartition("/")[2].partition(":")[0]
+    repository = posixpath.basename(parse_reference(config.image).path) if is_image_reference(config.image) else ""
     program = posixpath.basename(next(iter(image.command or ()), ""))
     # an image that is built on one of these has another name
     is_derived = program.removesuffix("-server") in _SAVES_UNDECLARED and image.working_dir == _UNDECLARED_TARGET

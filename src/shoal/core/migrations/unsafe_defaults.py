@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from shoal.core.data.volumes.shared.default_protection import with_wait_for_lease
 from shoal.core.data.volumes.shared.file_servers import on_file_servers
-from shoal.core.orchestrate.phase import stored_rollout, with_rollout
+from shoal.core.orchestrate.phase import rollout_of, with_rollout
 from shoal.core.settings.service import STATEFUL, has_default_lease
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action, Replace
@@ -30,7 +30,6 @@ def leases_on_file_servers(view: SwarmView) -> list[Action]:
         if has_default_lease(spec.labels) and not STATEFUL.is_set(spec.labels) and on_file_servers(view, spec):
             unused_version = max(revision.spec_version for revision in view.revisions_of(service.id)) + 1
             changed = replace(service, spec=with_wait_for_lease(spec), spec_version=unused_version)
-            if (rollout := stored_rollout(service)) is not None:
-                changed = with_rollout(changed, rollout)
+            changed = with_rollout(changed, rollout_of(service))
             actions.append(Replace(object=changed, expected_version=service.meta.version))
     return actions

@@ -17,7 +17,7 @@ from shoal.core.standby.pooling import data_on, is_pooled
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
-from shoal.lib.units import format_time
+from shoal.lib.units import moment_text
 from shoal.model.base import replace
 from shoal.model.objects import node_name
 from shoal.model.stacks.deployed_services import ServiceKind
@@ -184,7 +184,7 @@ def _failover(
 
 
 def loss_of(plan: FailoverPlan, hostname: str) -> Effect:
-    moment = f"{format_time(plan.at_ns)[:19].replace('T', ' ')} UTC"
+    moment = moment_text(plan.at_ns)
     return Effect(
         kind=Kind.WRITES_ARE_LOST,
         text=f"{', '.join(plan.volumes)} go back to {moment}",

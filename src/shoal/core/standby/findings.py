@@ -18,7 +18,7 @@ from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_data_folder
-from shoal.lib.units import format_time
+from shoal.lib.units import moment_text
 from shoal.model.findings import causes
 from shoal.model.objects import Node, node_name
 from shoal.model.status.finding import Finding
@@ -86,7 +86,7 @@ def _copy_findings(view: SwarmView, standby: Standby, now_ns: int) -> Iterator[F
         yield causes.NO_STANDBY.about(subject, services=names, what=what, why=why, key=standby.key)
         return
     if standby.behind_since_ns and now_ns - standby.behind_since_ns > OVERDUE_AGE_NS:
-        moment = f"{format_time(standby.behind_since_ns)[:19].replace('T', ' ')} UTC"
+        moment = moment_text(standby.behind_since_ns)
         since_ns = standby.behind_since_ns + OVERDUE_AGE_NS
         yield causes.LAGGING_STANDBY.about(
             subject, since_ns, services=names, what=what, moment=moment, why=why, key=standby.key

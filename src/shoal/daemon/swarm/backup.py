@@ -12,15 +12,15 @@ import contextlib
 import os
 import struct
 from collections.abc import AsyncIterator, Iterator
-from itertools import chain, product
+from itertools import chain
 
 import msgspec
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
-from shoal.core.data.backups.variables import BYTE_ORDER_MARK, spellings
 from shoal.errors import InvalidArgument, Unauthenticated
 from shoal.model.base import Struct
 from shoal.raft.sealing import DecryptionFailed, Sealer
+from shoal.recipes.postgres.variables import BYTE_ORDER_MARK, spellings
 
 FORMAT = 1
 MAGIC = "shoal swarm backup"
@@ -32,8 +32,7 @@ MAX_FIRST_LINE_BYTES = 1024
 MAX_CHUNK_BYTES = 64 << 20
 LENGTH = struct.Struct(">I")
 END = b"end of the backup"
-# those of Windows, and of old locales elsewhere
-_CODE_PAGES = ("latin-1", *(f"cp{number}" for number in (874, 932, 936, 949, 950, *range(1250, 1259))))
+_WRONG_SECRET = "wrong passphrase or unlock key for this backup"  # noqa: S105
 
 
 class _FirstLine(Struct):
@@ -100,19 +99,14 @@ def open_backup(secret: str, content: bytes) -> OpenedBackup:
 
 
 def open_as_written_down(secret: str, content: bytes) -> OpenedBackup:
-    """Like `open_backup`, even if only one of the two passphrase files had quotes, a space or another encoding."""
-    *candidates, last = dict.fromkeys((secret, *spellings(secret), BYTE_ORDER_MARK + secret, *_misreadings(secret)))
-    for candidate in candidates:
+    """Like `open_backup`, even if only one of the two passphrase files had quotes, a space or a byte-order mark."""
+    for candidate in dict.fromkeys((secret, *spellings(secret), BYTE_ORDER_MARK + secret)):
         with contextlib.suppress(Unauthenticated):
             return open_backup(candidate, content)
-    return open_backup(last, content)
-
-
-def _misreadings(passphrase: str) -> Iterator[str]:
-    """Yield what a passphrase has become where its file was read in the locale's encoding, as up to version 0.8."""
-    for saved_as, read_as in product(("utf-8", "utf-8-sig", "utf-16", "utf-16-le"), _CODE_PAGES):
-        with contextlib.suppress(UnicodeError):
-            yield f"{passphrase}\n".encode(saved_as).decode(read_as).splitlines()[0]
+    raise Unauthenticated(
+        f"{_WRONG_SECRET}. If Shoal 0.8 or earlier has made it on Windows, give the passphrase as that has read it: "
+        "`iconv -f CP1252 -t UTF-8 passphrase.txt > misread.txt`, with the code page of that computer"
+    )
 
 
 def _open_chunks(sealer: Sealer, content: bytes) -> Iterator[bytes]:
@@ -126,7 +120,7 @@ def _open_chunks(sealer: Sealer, content: bytes) -> Iterator[bytes]:
             yield sealer.open(content[position : position + length], number.to_bytes(8, "big"))
         except DecryptionFailed:
             if number == 0:
-                raise Unauthenticated("wrong passphrase or unlock key for this backup") from None
+                raise Unauthenticated(_WRONG_SECRET) from None
             raise InvalidArgument(f"the backup is corrupt: chunk {number} cannot be decrypted") from None
         position += length
         number += 1

@@ -5,12 +5,12 @@ from __future__ import annotations
 import importlib.util
 import re
 
-from shoal.core.data.backups.variables import read_variables
 from shoal.core.settings.setting import Labels
 from shoal.core.settings.swarm import ACME_DNS
 from shoal.errors import InvalidArgument
 from shoal.lib.user_text import decode_text, lenient_text
 from shoal.model.acme import DnsAccount
+from shoal.recipes.postgres.variables import read_variables
 from shoal.store.view import View
 
 _ORIGIN = "the secret of --acme-dns"
@@ -57,7 +57,7 @@ def check_dns_secret(view: View, secret: object, data: bytes | None) -> None:
 def _parse(provider: str, data: bytes) -> DnsAccount:
     options = {}
     # a secret that is in use may have a comment in any encoding
-    for line in read_variables(lenient_text(data).encode(), _ORIGIN):
+    for line in read_variables(lenient_text(data)):
         place = f"line {line.line_number} of its secret"
         if not re.fullmatch(r"[\w-]+", line.name) or not line.value:
             raise ACME_DNS.refusal(f"{place} is not OPTION=VALUE, such as auth_token=VALUE")

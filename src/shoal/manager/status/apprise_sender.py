@@ -7,18 +7,18 @@ the only result is the exit code.
 from __future__ import annotations
 
 import json
-import os
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any
 
 UNKNOWN_URL, NOT_ACCEPTED, PARTLY_ACCEPTED = 3, 4, 5
 
 
 def main() -> int:
-    with _authorities_of_host():
-        return _send(*sys.stdin.buffer.read().decode().split("\n", 1))
+    import truststore
+
+    # Apprise would trust only the list of the package certifi, which lacks private authorities and goes stale
+    truststore.inject_into_ssl()
+    return _send(*sys.stdin.buffer.read().decode().split("\n", 1))
 
 
 def _send(url: str, message: str) -> int:
@@ -62,23 +62,6 @@ def _watch_recipients(service: Any) -> list[object]:
     service.mark_delivered = note_target
     smtplib.SMTP.sendmail = note_mail  # type: ignore[method-assign]
     return reached
-
-
-@contextmanager
-def _authorities_of_host() -> Iterator[None]:
-    """Apprise would trust only the list of the package certifi, which lacks private authorities and goes stale."""
-    import certifi
-
-    from shoal.lib.host_trust import host_authorities
-    from shoal.lib.system_calls import memfd_create
-
-    # in memory, since the message may be about a full disk
-    with os.fdopen(memfd_create("authorities"), "wb", buffering=0) as file:
-        if file.write(host_authorities(os.environ.get("REQUESTS_CA_BUNDLE"))):
-            path = os.environ["REQUESTS_CA_BUNDLE"] = f"/proc/self/fd/{file.fileno()}"
-            # some services ask for it directly
-            certifi.where = lambda: path
-        yield
 
 
 if __name__ == "__main__":

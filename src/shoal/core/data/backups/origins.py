@@ -13,7 +13,7 @@ from itertools import groupby
 from shoal.core.cluster.recovery import recovery_of
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
-from shoal.lib.units import format_time
+from shoal.lib.units import moment_text
 from shoal.model.backups import BACKUPS, Snapshot
 
 
@@ -55,7 +55,7 @@ def of_one_swarm(snapshots: Sequence[Snapshot], own_swarm_id: str | None) -> Seq
     have_overlapped = stretch_count > len(newest)
     if have_overlapped or len(set(map(_cluster_of, newest))) > 1:
         choices = ", ".join(
-            f"{snapshot.id[:8]} (swarm {snapshot.swarm_id}, {format_time(snapshot.at_ns)[:19]} UTC)"
+            f"{snapshot.id[:8]} (swarm {snapshot.swarm_id}, {moment_text(snapshot.at_ns)})"
             for snapshot in newest.values()
         )
         raise InvalidArgument(f"several swarms have saved this: choose a --snapshot; the newest of each are {choices}")

@@ -15,10 +15,11 @@ import re
 from functools import lru_cache
 from typing import NamedTuple
 
-from shoal.core.data.backups.variables import Variable, read_variables, spellings
 from shoal.errors import InvalidArgument
+from shoal.lib.user_text import decode_text
 from shoal.model.backups import Repository
 from shoal.model.base import replace
+from shoal.recipes.postgres.variables import Variable, read_variables, spellings
 
 ADDRESS, PASSWORD = "RESTIC_REPOSITORY", "RESTIC_PASSWORD"
 SSH_KEY, SSH_KNOWN_HOSTS = "SSH_KEY_BASE64", "SSH_KNOWN_HOSTS"
@@ -58,7 +59,7 @@ class SftpServer(NamedTuple):
 
 def parse_repository(content: bytes, origin: str) -> Repository:
     """Parse a secret, or a file like it, which messages call `origin`. Raises InvalidArgument."""
-    lines = list(read_variables(content, origin))
+    lines = list(read_variables(decode_text(content, origin)))
     values = _values_of(lines, origin)
     needed = [ADDRESS, PASSWORD]
     address = values.get(ADDRESS, "/")

@@ -20,6 +20,7 @@ from urllib.parse import quote, urlencode
 from xml.etree import ElementTree as ET
 
 from shoal.recipes.postgres.records import Failure
+from shoal.recipes.postgres.variables import read_variables
 
 TIMEOUT_SECONDS = 10
 # a request is repeated after these pauses, unless it has taken that long already
@@ -32,18 +33,7 @@ _PASSING_STATUSES = (0, 408, 429, 500, 502, 503, 504)
 _RELOCATING = threading.Lock()
 _AMAZON = re.compile(r"s3([.-][a-z0-9-]+)?\.amazonaws\.com")
 _ADDRESS = re.compile(r"s3:(?:https://)?(?P<host>[\w.-]+)(?::(?P<port>\d+))?/(?P<bucket>[^/]+)(?P<path>/.*)?")
-_VALUE = re.compile(r"""(?:'([^']*)'|"([^"]*)"|(.*?))(?:\s+#.*)?""")
 _NEEDED = ("RESTIC_REPOSITORY", "RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
-
-
-def read_secret(content: bytes) -> dict[str, str]:
-    """Read UTF-8 like `core/data/backups/variables.py`, which the image doesn't have."""
-    values = {}
-    for line in re.split(r"[\r\n]+", content.decode("utf-8-sig", errors="replace")):
-        name, _, literal = line.partition("=")
-        if value := _VALUE.fullmatch(literal.strip()):
-            values[re.sub(r"^export\s+", "", name.strip())] = "".join(value.groups(""))
-    return values
 
 
 class _Answer(NamedTuple):
@@ -67,7 +57,8 @@ class Bucket:
     """
 
     def __init__(self, secret: bytes) -> None:
-        values = read_secret(secret)
+        # the node has converted a secret that is in UTF-16
+        values = {each.name: each.value for each in read_variables(secret.decode("utf-8-sig", errors="replace"))}
         address = _ADDRESS.fullmatch(values.get("RESTIC_REPOSITORY", ""))
         if address is None:
             raise Failure("the archive needs S3 over HTTPS: write RESTIC_REPOSITORY=s3:https://HOST/BUCKET", "archive")

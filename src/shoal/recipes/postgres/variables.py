@@ -2,6 +2,8 @@
 
 In `PASSWORD=abc #1`, the password may be `abc` or `abc #1`. A wrong guess would only show at a restore, so such a line
 is marked as ambiguous.
+
+The daemon and the recipe both read secrets with this module. It is here because the image has no other part of Shoal.
 """
 
 from __future__ import annotations
@@ -9,8 +11,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from typing import NamedTuple
-
-from shoal.lib.user_text import decode_text
 
 BYTE_ORDER_MARK = "\ufeff"
 _QUOTED = re.compile(r"""(?:'(?P<single>[^']*)'|"(?P<double>[^"]*)")(?:\s+#.*)?""")
@@ -29,9 +29,8 @@ class Variable(NamedTuple):
     ambiguity: str
 
 
-def read_variables(content: bytes, origin: str) -> Iterator[Variable]:
-    """Yield the lines that are neither empty nor comments. Raises InvalidArgument, which names `origin`."""
-    text = decode_text(content, origin)
+def read_variables(text: str) -> Iterator[Variable]:
+    """Yield the lines that are neither empty nor comments."""
     line_end = r"\r?\n" if "\n" in text else r"\r"
     for number, line in enumerate(re.split(line_end, text), 1):
         if line.strip() and not line.lstrip().startswith("#"):
@@ -47,9 +46,15 @@ def spellings(literal: str) -> tuple[str, ...]:
 
 def _value_of(literal: str) -> tuple[str, str]:
     """Return the value without quotes, comment and surrounding spaces, and what is ambiguous about it."""
+    value, ambiguity = _unquoted(literal)
     text = literal.strip()
     if not text.replace("\t", " ").isprintable() and not text.startswith("'"):
-        return text, "it has a no-break space or another invisible character"
+        return value, "it has a no-break space or another invisible character"
+    return value, ambiguity
+
+
+def _unquoted(literal: str) -> tuple[str, str]:
+    text = literal.strip()
     if quoted := _QUOTED.fullmatch(text):
         if _EXPANDED_BY_SHELLS.search(quoted["double"] or ""):
             return quoted["double"], "a shell would change a $, ` or \\ between its double quotes"
