@@ -1,6 +1,7 @@
 """What a release has stored or shown in its manual stays. Its messages must suit its successor."""
 
 import enum
+import itertools
 import os
 import subprocess
 import sys
@@ -9,6 +10,8 @@ import msgspec
 import msgspec.inspect
 import pytest
 
+from shoal.core.effects.harm import harmful
+from shoal.model.stacks.effects import Effect, Evidence, Kind
 from tests import interface
 from tests.system.releases import PREVIOUS, extract
 
@@ -31,6 +34,14 @@ UNUSED_BY_PREDECESSOR = {
     "field type=session-opened takes_paths",
     "field type=session-opened takes_shutdown",
 }
+PRINT_PLAIN_EFFECTS = """
+import sys, msgspec
+from shoal.core.effects.harm import is_harmful
+from shoal.model.stacks.effects import Effect
+for effect in msgspec.json.decode(sys.stdin.read(), type=list[Effect]):
+    if not is_harmful(effect):
+        print(effect.kind, effect.evidence)
+"""
 
 
 @pytest.fixture(scope="module")
@@ -50,12 +61,32 @@ def test_everything_new_is_listed(today):
     assert not sorted(interface.lasting(today) - interface.listed()), "run scripts/interface"
 
 
-def test_nothing_that_the_predecessor_uses_is_gone(today, tmp_path):
-    extract(PREVIOUS, tmp_path, "src")
-    search = "from tests.interface import entries; print(*entries(), sep='\\n')"
-    environment = os.environ | {"PYTHONPATH": f"{tmp_path}/src:{interface.LIST.parents[1]}"}
-    found = subprocess.check_output([sys.executable, "-c", search], env=environment, text=True)
-    assert set(found.splitlines()) - today == UNUSED_BY_PREDECESSOR
+@pytest.fixture(scope="module")
+def ask_predecessor(tmp_path_factory):
+    """Return a function that runs a program with the predecessor's modules, and returns its lines."""
+    folder = tmp_path_factory.mktemp("predecessor")
+    extract(PREVIOUS, folder, "src")
+    environment = os.environ | {"PYTHONPATH": f"{folder}/src:{interface.LIST.parents[1]}"}
+
+    def ask(program, given=""):
+        command = [sys.executable, "-c", program]
+        return subprocess.check_output(command, env=environment, input=given, text=True).splitlines()
+
+    return ask
+
+
+def test_nothing_that_the_predecessor_uses_is_gone(today, ask_predecessor):
+    found = ask_predecessor("from tests.interface import entries; print(*entries(), sep='\\n')")
+    assert set(found) - today == UNUSED_BY_PREDECESSOR
+
+
+def test_the_command_of_the_predecessor_takes_no_harm_for_a_plain_effect(ask_predecessor):
+    """It judges effects by its own table. So a new harm needs a kind that is harmful there, or a refusal."""
+    evidence = [each for count in range(4) for each in itertools.combinations(Evidence, count)]
+    harms = harmful(Effect(text="", kind=kind, evidence=each) for kind in Kind for each in evidence)
+    assert ask_predecessor(PRINT_PLAIN_EFFECTS, msgspec.json.encode(harms).decode()) == []
+    unknown = Effect(text="", kind="of-a-later-release")
+    assert ask_predecessor(PRINT_PLAIN_EFFECTS, msgspec.json.encode([unknown]).decode()) == ["of-a-later-release ()"]
 
 
 def fields_of(record):

@@ -10,6 +10,9 @@ An archive has:
 
 The service `shop_db` runs on w1, and has `ROWS` in its volume; 0.1 has no volumes, and no such service. The update of
 `paused` has failed, and `waiting` waits for a service that doesn't exist. `0.2.0-early` is the commit a3799e8.
+
+Since 0.9, `shop_db` also has `ROWS` in an anonymous volume at `/queue`, and the stored variable `GREETING`. Both its
+volumes are in the pool of w1, and m1 has their standby copy.
 """
 
 from __future__ import annotations
@@ -26,6 +29,8 @@ SUFFIX = ".tar.xz"
 VERSIONS = sorted(path.name.removesuffix(SUFFIX) for path in FOLDER.glob(f"*{SUFFIX}"))
 WITH_VOLUMES = [version for version in VERSIONS if release_of(version) >= (0, 2)]
 WITH_REPOSITORIES = [version for version in VERSIONS if release_of(version) >= (0, 3)]
+WITH_POOLS = [version for version in VERSIONS if release_of(version) >= (0, 9)]
+GREETING = "stored"
 PASSPHRASE = "the saved swarm's passphrase"
 # 0.3 took the quotes for a part of the password
 PASSWORD = '"in quotes"'

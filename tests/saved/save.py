@@ -9,17 +9,19 @@ import json
 import re
 import shutil
 import sqlite3
+import subprocess
 import sys
-import tarfile
 import tempfile
+import time
 from contextlib import closing
 from pathlib import Path
 
 from shoal.lab.lab import Lab, take_down
 from shoal.lab.node import LabNode
 from shoal.language.predecessor import release_of
-from tests.saved import FOLDER, LISTS, PASSPHRASE, ROWS, SUFFIX, repository_settings
+from tests.saved import FOLDER, GREETING, LISTS, PASSPHRASE, ROWS, SUFFIX, repository_settings
 from tests.system.releases import source_of
+from tests.system.standby.copies import wait_for_copy
 from tests.system.swarm import get, running
 from tests.waiting import wait_for
 
@@ -75,11 +77,20 @@ def deploy_shop(release: Release, worker: LabNode) -> None:
         "secrets": {"password": {"file": "./password"}},
         "configs": {"settings": {"file": "./settings"}},
     }
+    if release.number >= (0, 9):
+        db["volumes"].append("/queue")
+        db["environment"] = {"GREETING": "${GREETING}"}
+        (project / "production.env").write_text(f"GREETING={GREETING}\n")
+        release.shoal("env", "push", "--env-file", "production.env", "shop")
+        (project / "production.env").unlink()
+        release.shoal("swarm", "update", "--standby")
     # so the database is on the worker, without a constraint that would keep it there
     manager.docker("node", "update", "--availability", "pause", "m1")
     release.deploy("shop", shop)
     manager.docker("node", "update", "--availability", "active", "m1")
     (worker.data_root / "volumes/shop_data/_data/rows").write_text(ROWS)
+    if release.number >= (0, 9):
+        release.shoal("exec", "shop_db", "cp", "/data/rows", "/queue/rows")
 
     web["environment"] = {"RELEASE": "2"}
     if release.number >= (0, 5):
@@ -130,7 +141,12 @@ def back_up(release: Release) -> None:
 
 
 def copy_data(node: LabNode, target: Path) -> None:
-    shutil.copytree(node.data_root, target, symlinks=True, ignore=lambda _folder, names: LEFT_OUT & set(names))
+    def copy_file(source: str, copy: str) -> None:
+        subprocess.run(["cp", "--preserve", "--sparse=always", source, copy], check=True)
+
+    shutil.copytree(
+        node.data_root, target, symlinks=True, ignore=lambda _, names: LEFT_OUT & set(names), copy_function=copy_file
+    )
     # their write-ahead logs have many versions of each page
     for path in target.rglob("*.sqlite"):
         with closing(sqlite3.connect(path)) as database:
@@ -155,14 +171,17 @@ def run(commit: str, scratch: Path) -> None:
         create_plain_services(release)
     leave_unfinished_work(release)
     back_up(release)
+    if release.number >= (0, 9):
+        wait_for_copy(manager, worker, time.time_ns(), volumes=2, stack="shop")
     answers = {name: get(manager, f"/{name}") for name in LISTS} | {"network": manager.address.rpartition(".")[0]}
     (saved / "answers.json").write_text(json.dumps(answers))
     for node in (manager, worker):
         node.kill()
+    for node in (manager, worker):
         copy_data(node, saved / node.name)
-    with tarfile.open(FOLDER / f"{version}{SUFFIX}", "w:xz") as archive:
-        for path in sorted(saved.iterdir()):
-            archive.add(path, path.name)
+    # a pool is a file of gigabytes, and nearly all of it is a hole
+    names = sorted(path.name for path in saved.iterdir())
+    subprocess.run(["tar", "--sparse", "-cJf", FOLDER / f"{version}{SUFFIX}", "-C", saved, *names], check=True)
 
 
 def main(commit: str) -> None:

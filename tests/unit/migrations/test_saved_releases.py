@@ -32,11 +32,22 @@ from shoal.model.backups import BACKUPS, SAVED_DATA
 from shoal.model.base import replace
 from shoal.model.objects import Config, Network, Node, Secret, Service, Task
 from shoal.model.states import NodeState, TaskState
+from shoal.model.variables import STACK_VARIABLES
+from shoal.model.volumes.standby import STANDBYS
 from shoal.store.events import EventRing
 from shoal.store.store import Store
 from tests.doubles.commands import CommandedSwarm, commanded_swarm
 from tests.doubles.consensus import MemoryConsensus
-from tests.saved import PASSPHRASE, VERSIONS, WITH_REPOSITORIES, WITH_VOLUMES, repository_settings, unpack
+from tests.saved import (
+    GREETING,
+    PASSPHRASE,
+    VERSIONS,
+    WITH_POOLS,
+    WITH_REPOSITORIES,
+    WITH_VOLUMES,
+    repository_settings,
+    unpack,
+)
 
 TYPES = {"services": Service, "nodes": Node, "secrets": Secret, "configs": Config, "networks": Network}
 
@@ -110,9 +121,13 @@ def test_the_state_is_whole_and_has_one_shape(tmp_path, version, source) -> None
         binding = Catalog(view).newest_binding("shop_db", 1, "shop_data")
         assert (view.node(binding.node_id).description.hostname, binding.waits, binding.stack) == ("w1", True, "shop")
     if version in WITH_REPOSITORIES and source is not from_repository:
-        (snapshot,) = BACKUPS.get(view, "shop_db/1").snapshots
+        (snapshot,) = (each for each in BACKUPS.get(view, "shop_db/1").snapshots if each.volume == "shop_data")
         assert [item.saved_at_ns for item in inventory(view) if item.name == "shop_data"] == [snapshot.at_ns]
         assert [saved.snapshot for saved in SAVED_DATA.get(view, "shop_data").copies] == [snapshot]
+    if version in WITH_POOLS:
+        assert STACK_VARIABLES.get(view, "shop").values == {"GREETING": GREETING}
+        (standby,) = (each for each in STANDBYS.all(view).values() if "shop_data" in each.sources)
+        assert (len(standby.sources), view.node(standby.standby_id).description.hostname) == (2, "m1")
     if release_of(version) >= (0, 5):
         assert [head.state.was_live for head in heads_of(view, "shop")] == [True, True]
         (built,) = {tag_name(image) for image in known_images(view.nodes()) if "app" in image.repository and image.tag}
