@@ -24,6 +24,7 @@ from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.engine.volumes.transfer.programs import Ended, require, result_of, started
 from shoal.engine.volumes.transfer.uploads import keeping_queues_short
 from shoal.errors import Conflict, NotFound, ShoalError
+from shoal.lib.subprocesses import Process
 from shoal.lib.units import SECOND_NS, parse_time_ns
 from shoal.model.backups import STATE, Repository, Snapshot
 from shoal.model.base import replace
@@ -326,7 +327,7 @@ class Restic:
 
 
 async def _result_within(
-    seconds: float, process: asyncio.subprocess.Process, harmless: bytes, on_output: Callable[[bytes], None] | None
+    seconds: float, process: Process, harmless: bytes, on_output: Callable[[bytes], None] | None
 ) -> Ended:
     """Wait for restic's end, or for a refusal that it would repeat in vain. Its errors are kept in any case."""
     errors = ""

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from shoal.engine.pressure.background import BACKGROUND
 from shoal.errors import Conflict
+from shoal.lib.subprocesses import Process, start_process
 from shoal.lib.supervise import gather
 from shoal.lib.threads import uninterrupted
 
@@ -50,26 +51,31 @@ async def started(
     directory: Path,
     variables: Mapping[str, str] | None = None,
     grace_seconds: float = 0.0,
+    limit: int = READ_BYTES,
     **streams: Any,
-) -> AsyncIterator[asyncio.subprocess.Process]:
+) -> AsyncIterator[Process]:
     """Provide a running program. When the block ends, it has `grace_seconds` after a SIGINT, and is then killed."""
     require(words[0])
     require("setpriv", "util-linux")
-    process = await asyncio.create_subprocess_exec(
-        *("setpriv", "--pdeathsig", "KILL", "--", *BACKGROUND.prefix(), *words),
+    process = start_process(
+        ("setpriv", "--pdeathsig", "KILL", "--", *BACKGROUND.prefix(), *words),
         cwd=directory,
         env={"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C", **(variables or {})},
         start_new_session=True,
         **{"stdin": asyncio.subprocess.DEVNULL, "stderr": asyncio.subprocess.PIPE, **streams},
     )
     try:
+        await uninterrupted(process.open_pipes(limit))
         yield process
     finally:
-        if process.returncode is None:
-            await uninterrupted(_end(process, grace_seconds))
+        try:
+            if process.returncode is None:
+                await uninterrupted(_end(process, grace_seconds))
+        finally:
+            process.close_pipes()
 
 
-async def _end(process: asyncio.subprocess.Process, grace_seconds: float) -> None:
+async def _end(process: Process, grace_seconds: float) -> None:
     with contextlib.suppress(ProcessLookupError, TimeoutError):
         if grace_seconds:
             process.send_signal(signal.SIGINT)
@@ -81,7 +87,7 @@ async def _end(process: asyncio.subprocess.Process, grace_seconds: float) -> Non
 
 
 async def result_of(
-    process: asyncio.subprocess.Process,
+    process: Process,
     harmless: bytes = b"",
     on_output: Callable[[bytes], None] | None = None,
     on_errors: Callable[[str], None] = lambda _errors: None,

@@ -23,6 +23,7 @@ from shoal.engine.volumes.transfer.programs import Ended, result_of, started
 from shoal.engine.volumes.transfer.renames import RenameWatch
 from shoal.errors import ShoalError
 from shoal.lib.rootless import IDS_REMEDY, id_count, is_rootless
+from shoal.lib.subprocesses import Process
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.system_calls import memfd_create
 from shoal.lib.threads import in_own_thread, uninterrupted
@@ -234,12 +235,12 @@ async def receive(target: Path, settings: Path, carry: Carry, others: Iterable[P
         _log.warning("the receiving rsync has complained", reason=ended.message)
 
 
-async def carried_over(connection: socket.socket, process: asyncio.subprocess.Process, carry: Carry) -> Ended:
+async def carried_over(connection: socket.socket, process: Process, carry: Carry) -> Ended:
     """Carry the input and the output of a program that has the other end of `connection`, until it ends."""
     return await _carried(process, carry, Channel(_prepared(connection), connection))
 
 
-async def _carried(process: asyncio.subprocess.Process, carry: Carry, channel: Channel | None) -> Ended:
+async def _carried(process: Process, carry: Carry, channel: Channel | None) -> Ended:
     ending = asyncio.ensure_future(result_of(process))
     try:
         if channel is not None:
