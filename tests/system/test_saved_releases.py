@@ -76,7 +76,9 @@ def test_a_saved_standby_copy_fails_over(tmp_path, monkeypatch, version):
         worker.kill()
         wait_until_down(manager, worker)
         manager.shoal("service", "update", "--detach", "--image", "busybox", "shop_db")
-        manager.shoal("node", "failover", "--accept-losses", worker.name, timeout=300)
+        # it fails for the folder of another service, which no archive has
+        failover = manager.shoal("node", "failover", "--accept-losses", worker.name, timeout=300, check=False)
+        assert "shop_data on m1" in failover.stdout
         assert home_of(lab, manager, "shop_db").name == manager.name
         assert manager.shoal("exec", "shop_db", "cat", "/data/rows", "/queue/rows").stdout == ROWS * 2
 

@@ -137,13 +137,14 @@ def test_a_volume_without_a_service_knows_its_repository_until_that_is_lost():
     assert last_saved(swarm.view, Catalog(swarm.view), "data", "n1") is None
 
 
-def test_backups_that_a_leader_of_the_predecessor_has_made_are_found_under_their_volume():
+def test_backups_that_were_only_kept_by_slot_are_found_under_their_volume():
     swarm = covered(spec_of("db", "/srv/db", labels={"backup.command": "dump"}))
     back_up(swarm, "db/1")
     assert from_slots(swarm.view) == []
     state = BACKUPS.get(swarm.view, "db/1")
     later = replace(state.snapshots[0], id="later")
     swarm.apply(BACKUPS.put(swarm.view, "db/1", replace(state, snapshots=(later,), proven_at_ns=7)))
+    swarm.apply(SAVED_DATA.remove(swarm.view, "/srv/db"))
     swarm.apply(*from_slots(swarm.view))
     assert [(each.snapshot, each.proven_at_ns) for each in SAVED_DATA.get(swarm.view, "/srv/db").copies] == [(later, 7)]
     assert from_slots(swarm.view) == []
