@@ -45,6 +45,9 @@ class SwarmView(RecordView, Protocol):
     def tasks_of_node(self, node_id: str) -> tuple[Task, ...]:
         """Return the tasks assigned to a node."""
 
+    def revision(self, service_id: str, spec_version: int) -> Revision | None:
+        """Return one revision of a service, if it is still stored."""
+
     def revision_of(self, task: Task) -> Revision:
         """Return the revision that a task was created from."""
 

@@ -7,6 +7,8 @@ import asyncio
 import structlog
 
 from shoal.engine import records
+from shoal.engine.brief_pauses import BriefPauses
+from shoal.engine.deadlines import KeeperDeadlines
 from shoal.engine.events import NodeEvents
 from shoal.engine.live import ContainerEntry, LiveContainers, amended_container
 from shoal.engine.runtime.disk_limits import apply_disk_limits
@@ -34,7 +36,15 @@ _log = structlog.get_logger(__name__)
 class ContainerChanges:
     """Each change holds the container's lock, so that it overlaps no start or removal."""
 
-    def __init__(self, live: LiveContainers, layout: ContainerLayout, work: ContainerWork, events: NodeEvents) -> None:
+    def __init__(
+        self,
+        live: LiveContainers,
+        layout: ContainerLayout,
+        work: ContainerWork,
+        events: NodeEvents,
+        deadlines: KeeperDeadlines,
+    ) -> None:
+        self.brief_pauses = BriefPauses(live, layout, deadlines)
         self._live = live
         self._layout = layout
         self._work = work
@@ -49,7 +59,7 @@ class ContainerChanges:
         await self._set_paused(self._live.find(container), False)
 
     async def _set_paused(self, live: ContainerEntry, paused: bool) -> None:
-        async with live.lock:
+        async with live.lock, live.freezer.take(alone=False):
             container = live.container
             if container.state.status != RunStatus.RUNNING:
                 raise Conflict(f"container {container.id} is not running")
@@ -91,7 +101,7 @@ class ContainerChanges:
         live = self._live.find(container)
         before, cgroup = live.container.config, self._layout.cgroup(live.container.id)
         arguments = limit_arguments(before, config, self._layout.host)
-        async with live.lock:
+        async with live.lock, live.freezer.take(alone=False):
             if live.container.state.status == RunStatus.RUNNING:
                 if arguments:
                     await asyncio.to_thread(limit_run, self._layout, live.container.id, arguments)

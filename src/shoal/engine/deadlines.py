@@ -27,11 +27,14 @@ class KeeperDeadlines:
         if "error" in await self._keeper.request("end-lease", repeat=True, id=container_id):
             raise Conflict(self._keeper.outdated_text("automatic failovers"))
 
-    async def thaw_at(self, container_id: str, at_seconds: float | None) -> None:
-        """End a pause then, or as soon as this daemon dies; with None, no longer. Raises ShoalError."""
+    async def thaw_at(self, container_id: str, at_seconds: float | None, *, is_brief: bool = False) -> None:
+        """End a pause then, or as soon as this daemon dies; with None, no longer. Raises ShoalError.
+
+        A brief pause has a deadline of its own, so that its end doesn't cancel that of a backup's pause.
+        """
         file, text = thaw_command(self._host(), self._cgroup_of(container_id))
         thaw = None if at_seconds is None else {"at": at_seconds, "file": str(file), "text": text}
-        await self._request(container_id, thaw=thaw)
+        await self._request(f"{container_id}/brief" if is_brief else container_id, thaw=thaw)
 
     def is_frozen(self, container_id: str) -> bool:
         """Whether the kernel still holds a paused container."""

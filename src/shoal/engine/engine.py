@@ -201,7 +201,7 @@ class RuncEngine:
             self.pressure,
             will_restart,
         )
-        self.changes = ContainerChanges(live, layout, work, events)
+        self.changes = ContainerChanges(live, layout, work, events, self.deadlines)
         self.files = ContainerFiles(
             live, layout, work, events, self.volumes, self.local_images, self._runs, self.changes
         )

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from shoal.engine.memory_watch import MemoryWatch
 from shoal.errors import InvalidArgument, NameConflict, NotFound
+from shoal.lib.locks import SharedLock
 from shoal.model.base import replace
 from shoal.model.containers.container import (
     Amendment,
@@ -32,6 +33,8 @@ class ContainerEntry:
         self.status: ExitStatus | None = None
         self.ended = asyncio.Event()
         self.lock = asyncio.Lock()
+        # held alone during a brief pause, and shared by whatever else reads or sets whether it is frozen
+        self.freezer = SharedLock()
         self.guards: list[int] = []
         self.memory_watch: MemoryWatch | None = None
         self.release: asyncio.Task[None] | None = None

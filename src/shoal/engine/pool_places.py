@@ -11,12 +11,14 @@ import contextlib
 import hashlib
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
 from pathlib import Path
 
 import structlog
 
 from shoal.errors import Conflict
+from shoal.language.host_paths import is_within
 from shoal.lib.disk import syscalls
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import sync_directory, write_atomically
@@ -32,14 +34,25 @@ UNFINISHED = ".unfinished"
 _ENTRY = re.compile(rf"{LIVE}/stack-[^/]*/[0-9a-f]{{32}}")
 
 
-def pooled_mounts() -> dict[Path, str]:
+def pooled_mounts() -> Mapping[Path, str]:
     """Return the entries of pools that are mounted, by their places."""
+    return _pooled_mounts_in(read_mountinfo())
+
+
+@lru_cache(maxsize=1)
+def _pooled_mounts_in(mountinfo: str) -> Mapping[Path, str]:
     entries = {}
-    for place, root in mount_roots(read_mountinfo(), "btrfs").items():
+    for place, root in mount_roots(mountinfo, "btrfs").items():
         entry = root.removeprefix("/").removesuffix(f"/{DATA}")
         if _ENTRY.fullmatch(entry):
             entries[place] = entry
     return entries
+
+
+@lru_cache(maxsize=1)
+def _mounted_of(pool_mount: Path, mountinfo: str) -> Mapping[Path, str]:
+    own = {f"{LIVE}/{entry.parent.name}/{entry.name}" for entry in pool_mount.glob(f"{LIVE}/*/*")}
+    return {place: entry for place, entry in _pooled_mounts_in(mountinfo).items() if entry in own}
 
 
 def foreign_mounts_below(directory: Path) -> list[Path]:
@@ -71,9 +84,9 @@ class PoolPlaces:
         """Return the entry that is mounted at a place, or that its stub names; empty if it isn't in a pool."""
         return stub_entry(place) or pooled_mounts().get(place.resolve(), "")
 
-    def mounted(self) -> dict[Path, str]:
+    def mounted(self) -> Mapping[Path, str]:
         """Return the entries of this pool that are mounted, by their places. The nodes of a lab see each other's."""
-        return {place: entry for place, entry in pooled_mounts().items() if (self.mount / entry).exists()}
+        return _mounted_of(self.mount, read_mountinfo())
 
     def make_stub(self, directory: Path, entry: str) -> None:
         directory.mkdir()
@@ -110,7 +123,8 @@ class PoolPlaces:
         if not self.exists:
             return
         stubs = (file.parent for pattern in (DATA, f"*/{DATA}") for file in directory.glob(f"{pattern}/{STUB_FILE}"))
-        mounted = (place for place in self.mounted() if place.is_relative_to(directory.resolve()))
+        real = str(directory.resolve())
+        mounted = (place for place in self.mounted() if is_within(str(place), real))
         for place in [*stubs, *mounted]:
             self.delete(place)
 

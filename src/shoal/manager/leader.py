@@ -55,7 +55,7 @@ from shoal.model.members import MEMBERS, PRIMARIES
 from shoal.model.objects import Cluster, Node, Record, Revision, Service
 from shoal.model.states import Availability
 from shoal.model.volumes.moves import MOVES
-from shoal.model.volumes.standby import NODE_POOLS
+from shoal.model.volumes.standby import LAST_COPIES, NODE_POOLS
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -94,6 +94,10 @@ def _calls_for_standby(value: object) -> bool:
     return has_label or has_pool or (isinstance(value, Record) and value.topic == NODE_POOLS.topic)
 
 
+def _calls_for_last_copies(value: object) -> bool:
+    return isinstance(value, Record) and value.topic == LAST_COPIES.topic
+
+
 def _calls_for_folders(value: object) -> bool:
     container = value.spec.task_template.container_spec if isinstance(value, Service) else None
     return container is not None and any(key.startswith(LABEL_PREFIX) for key in container.labels)
@@ -106,6 +110,12 @@ LAZY_LOOPS = {
     "backups": ("shoal.manager.backups.loop:Backups", (Service, Cluster, Record), _calls_for_backups),
     "leases": ("shoal.manager.volumes.leases:Leases", (Revision,), _calls_for_leases),
     "standby": ("shoal.manager.standby.loop:Standbys", (Cluster, Node, Record), _calls_for_standby),
+    "update snapshots": (
+        "shoal.manager.standby.update_snapshots:UpdateSnapshots",
+        (Cluster, Node, Record),
+        _calls_for_standby,
+    ),
+    "last copies": ("shoal.manager.standby.last_copies:LastCopies", (Record,), _calls_for_last_copies),
     "folders": ("shoal.manager.deployments.folders:Folders", (Service,), _calls_for_folders),
 }
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.core.standby.copies import choose_standby, sources_to_copy, wanted_standbys
+from shoal.core.standby.copies import choose_standby, possible_keys, services_of_copy, sources_to_copy, wanted_standby
 from shoal.core.standby.failover import Failover, plan_failovers
 from shoal.core.standby.findings import standby_findings
 from shoal.core.standby.pooling import wanted_in_pool
@@ -13,6 +13,10 @@ from shoal.model.specs import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.model.volumes.standby import NODE_POOLS, STANDBYS, NodePool, PooledSource, PoolSnapshot, Standby
 from tests.unit.volumes.swarm import DataSwarm
+
+
+def wanted_standbys(view, now_ns: int) -> dict[str, Standby]:
+    return {key: standby for key in sorted(possible_keys(view)) if (standby := wanted_standby(view, key, now_ns))}
 
 
 def in_stack(stack: str, spec: ServiceSpec) -> ServiceSpec:
@@ -50,13 +54,16 @@ class StandbySwarm(DataSwarm):
     def change_standby(self, **changes: object) -> None:
         self.apply(STANDBYS.put(self.view, self.standby.key, replace(self.standby, **changes)))
 
+    def _choose(self, standby: Standby):
+        return choose_standby(self.view, standby, self.now_ns, services_of_copy(self.view, standby))
+
     def target(self) -> str:
-        node = choose_standby(self.view, self.standby, self.now_ns)
+        node = self._choose(self.standby)
         return node.id if node is not None else ""
 
     def copy(self) -> None:
         for key, standby in STANDBYS.all(self.view).items():
-            target, sources = choose_standby(self.view, standby, self.now_ns), sources_to_copy(self.view, standby)
+            target, sources = self._choose(standby), sources_to_copy(self.view, standby)
             self.apply(STANDBYS.put(self.view, key, replace(standby, standby_id=target.id, sources=sources)))
 
     def failovers(self) -> list[Failover]:

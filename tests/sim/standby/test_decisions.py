@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from shoal.core.data.volumes.moves.requests import plan_new_move
 from shoal.core.standby import space
-from shoal.core.standby.copies import needless_snapshots, sources_to_copy, wanted_standbys
+from shoal.core.standby.copies import needless_snapshots, sources_to_copy
 from shoal.core.standby.leases import awaits_failover, is_failing_over, is_recent
 from shoal.core.standby.pooling import due_moves, is_pooled, moves_within_node
 from shoal.lib.units import SECOND_NS
@@ -16,7 +16,7 @@ from shoal.model.actions import Remove
 from shoal.model.specs import Placement
 from shoal.model.states import NodeCause, NodeState
 from shoal.model.volumes.standby import POOL_LEASES, PoolLease, PoolSnapshot
-from tests.sim.standby.swarm import StandbySwarm, in_stack
+from tests.sim.standby.swarm import StandbySwarm, in_stack, wanted_standbys
 from tests.unit.volumes.swarm import spec_of
 
 HOUR_NS = 3600 * SECOND_NS
@@ -163,14 +163,14 @@ def test_only_a_lost_node_with_a_lease_is_failed_over_by_itself():
     assert not is_due()
 
 
-def test_three_deployments_are_kept_for_a_day():
+def test_each_snapshot_before_an_update_is_kept_for_a_day():
     snapshots = [PoolSnapshot(id=str(n), stack="shop", at_ns=n * HOUR_NS, deployment=n) for n in range(1, 6)]
     copies = [PoolSnapshot(id=origin, stack="shop", at_ns=0, origin_id=origin) for origin in ("kept", "gone")]
 
     def needless(hours: int) -> list[str]:
         return [each.id for each in needless_snapshots([*copies, *snapshots], "own", ["kept/shop"], hours * HOUR_NS)]
 
-    assert needless(6) == ["gone", "1", "2"]
+    assert needless(6) == ["gone"]
     assert needless(28) == ["gone", "1", "2", "3", "4"]
 
 

@@ -18,6 +18,7 @@ from shoal.agent.node_parts import NodeParts
 from shoal.agent.standby.pooling import Pooling
 from shoal.agent.volumes.pieces import Receive, carry
 from shoal.agent.volumes.staging import StagedCopies
+from shoal.agent.volumes.users import running_writers
 from shoal.core.services.data_sources import is_folder
 from shoal.core.standby.copies import needless_snapshots
 from shoal.engine.engine import RuncEngine
@@ -26,9 +27,10 @@ from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
 from shoal.engine.volumes.pool.pool_file import PoolFile
 from shoal.engine.volumes.pool.snapshots import PoolSnapshots, stack_of
 from shoal.engine.volumes.transfer.changes import usage_of
-from shoal.engine.volumes.transfer.folders import copy_name
+from shoal.engine.volumes.transfer.folders import HostFolders, copy_name
 from shoal.errors import Conflict, NotFound
 from shoal.lib.disk.trees import remove_tree
+from shoal.lib.files import sync_directory
 from shoal.lib.locks import NamedLocks
 from shoal.lib.supervise import cancel_and_wait
 from shoal.lib.threads import in_own_thread, uninterrupted
@@ -42,6 +44,7 @@ from shoal.rpc.relay import NodeEnd
 # While nothing changes, the time of a copy is only written this often. After a restart, it then seems that much older.
 STORED_TIME_NS = 60 * SECOND_NS
 SPACE_CHECK_SECONDS = 0.25
+MAX_ATTEMPTS = 3
 
 
 class StandbyCopies:
@@ -115,10 +118,15 @@ class StandbyCopies:
         async with self._locks[standby_key(snapshot.origin_id, snapshot.stack)]:
             await uninterrupted(in_own_thread(self._keep_copy, snapshot))
 
-    async def keep_before_deployment(self, call: pool_calls.KeepSnapshot) -> None:
+    async def keep_before_update(self, call: pool_calls.KeepSnapshot) -> None:
         sources = await in_own_thread(self._sources_of, call.stack, call.left_behind)
         snapshot = PoolSnapshot(
-            id=_new_id(), stack=call.stack, at_ns=call.at_ns, sources=sources, deployment=call.deployment
+            id=_new_id(),
+            stack=call.stack,
+            at_ns=call.at_ns,
+            sources=sources,
+            deployment=call.deployment,
+            service=call.service,
         )
         if sources:
             with self._using(snapshot):
@@ -139,6 +147,33 @@ class StandbyCopies:
             if (ledgers := origin.with_name(LEDGERS)).is_dir() and not ledgers.is_symlink():
                 await in_own_thread(partial(shutil.copytree, ledgers, copy / LEDGERS, symlinks=True))
         _write_record(copy, call.source, snapshot.sources[call.source])
+
+    async def keep_as_replaced(self, call: pool_calls.KeepAsReplaced) -> None:
+        async with self._locks[standby_key(call.origin_id, call.stack)]:
+            snapshots = await in_own_thread(self.list)
+            copies = [each for each in snapshots if (each.origin_id, each.stack) == (call.origin_id, call.stack)]
+            if not copies or call.source not in copies[-1].sources:
+                return
+            place_id, name = _new_id(), call.source
+            try:
+                await self.clone(
+                    pool_calls.CloneSnapshot(move_id=place_id, volume=name, source=name, snapshot_id=copies[-1].id)
+                )
+                await in_own_thread(self._put_among_replaced, place_id, name)
+            finally:
+                await self._staged.release(place_id)
+
+    def _put_among_replaced(self, place_id: str, source: str) -> None:
+        staging_area, now_ns = self._staged.staging_area, self._parts.clock.now_ns()
+        copy = self._staged.of_move(place_id) / copy_name(source)
+        if is_folder(source):
+            folders = HostFolders(staging_area)
+            old = folders.place_for_old(source, now_ns)
+            folders.replace_with(copy / DATA, str(old), place_id, old)
+        else:
+            replaced = staging_area.place_for_replaced(source, now_ns)
+            copy.rename(replaced)
+            sync_directory(replaced.parent)
 
     @contextlib.asynccontextmanager
     async def for_backup(self, sources: Collection[str]) -> AsyncIterator[Sequence[Path]]:
@@ -163,8 +198,22 @@ class StandbyCopies:
             self._ids_in_use.remove(snapshot.id)
 
     async def _take(self, snapshot: PoolSnapshot, *, is_writable: bool = False) -> Path:
+        """Pause the writers for it. Otherwise a file could have its new size, but zeros instead of its last data."""
         await in_own_thread(self._check_space)
-        return await uninterrupted(in_own_thread(partial(self._snapshots.take, snapshot, is_writable=is_writable)))
+        take = partial(self._snapshots.take, snapshot, is_writable=is_writable)
+        for _ in range(MAX_ATTEMPTS):
+            await in_own_thread(self._snapshots.prepare, snapshot)
+            writers = self._writers(snapshot)
+            ids = [container_id for container_id, _ in writers]
+            path = await self._engine.changes.brief_pauses.run(ids, take, self._parts.clock)
+            if self._writers(snapshot) <= writers:
+                return path
+            await in_own_thread(self._snapshots.remove, snapshot)
+        raise Conflict(f"on {socket.gethostname()}, writers of the data have started during each snapshot")
+
+    def _writers(self, snapshot: PoolSnapshot) -> set[tuple[str, int]]:
+        """Return the id of each, and the time of its start."""
+        return {(each.id, each.state.started_at_ns) for each in running_writers(self._engine, snapshot.sources)}
 
     def _check_space(self, coming_bytes: int = 0) -> None:
         if self._file.grow(coming_bytes).is_short:

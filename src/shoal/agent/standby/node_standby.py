@@ -132,7 +132,9 @@ class NodeStandby:
             case pool_calls.KeepStandbyCopy():
                 await self._copies.keep_copy(call.snapshot)
             case pool_calls.KeepSnapshot():
-                await self._copies.keep_before_deployment(call)
+                await self._copies.keep_before_update(call)
+            case pool_calls.KeepAsReplaced():
+                await uninterrupted(self._copies.keep_as_replaced(call))
             case pool_calls.CloneSnapshot():
                 await self._copies.clone(call)
             case _:

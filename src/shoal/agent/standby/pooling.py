@@ -73,7 +73,9 @@ class Pooling:
         mounted = self._places.mounted()
         places = {volume.name: Path(volume.mountpoint) for volume in self._engine.volumes.local() if not volume.options}
         places |= {folder: Path(folder) for folder in self._places.folders() if not _OLD_FOLDER.fullmatch(folder)}
-        return {source: mounted[place.resolve()] for source, place in places.items() if place.resolve() in mounted}
+        # only a path with links has to be resolved
+        entries = {source: mounted.get(place) or mounted.get(place.resolve()) for source, place in places.items()}
+        return {source: entry for source, entry in entries.items() if entry}
 
     def stacks(self) -> dict[str, str]:
         """Return the stack of each volume and folder that is in the pool. Blocking."""

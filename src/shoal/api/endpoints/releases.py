@@ -15,7 +15,6 @@ from shoal.core.data.volumes.sharing import mounts_of
 from shoal.core.deployments import history
 from shoal.core.deployments.release_steps import running_steps
 from shoal.core.losses.live import live_release
-from shoal.core.standby.pooling import is_standby_on
 from shoal.errors import Conflict
 from shoal.manager.control.node_questions import record_volumes_of_plugins
 from shoal.manager.deployments.release import Sending, number_if_written, plan_dry_run, plan_release
@@ -84,7 +83,6 @@ async def _write(request: web.Request, sending: Sending) -> int:
     for spec in release.services:
         if _has_other_volumes(view, spec):
             await record_volumes_of_plugins(store, manager.remote_containers, spec)
-    await _keep_snapshot(request, sending)
     sending = sending._replace(answers=await manager.leader.sites.ask_before(view, stack))
 
     def plan(view: View) -> Planned[int]:
@@ -96,18 +94,6 @@ async def _write(request: web.Request, sending: Sending) -> int:
     creates_network = any(view.by_name(Network, network.name) is None for network in release.networks)
     async with manager.control.networks.choosing if creates_network else nullcontext():
         return await store.update_many(plan, sending.actor)
-
-
-async def _keep_snapshot(request: web.Request, sending: Sending) -> None:
-    """A deployment that changes no service would only push a useful snapshot out."""
-    manager = require_manager(request)
-    if not is_standby_on(manager.store.view):
-        return
-    from shoal.manager.volumes.pool_snapshots import snapshot_before_deployment
-
-    plan, last = await _plan(request, sending), history.last_deployment(manager.store.view, sending.stack)
-    if not plan.refusals and len(plan.unchanged) < len(sending.release.services):
-        await snapshot_before_deployment(manager.leader.data_work, sending.stack, last.number + 1 if last else 1)
 
 
 def _has_other_volumes(view: View, spec: ServiceSpec) -> bool:

@@ -57,7 +57,9 @@ def is_folder(source: str) -> bool:
 
 def is_part_of(source: str, others: Iterable[str]) -> bool:
     """Whether a volume or folder is one of the others, or inside one."""
-    return any(source == each or (is_folder(source) and is_folder(each) and is_within(source, each)) for each in others)
+    if not is_folder(source):
+        return source in others
+    return any(is_folder(each) and is_within(source, each) for each in others)
 
 
 def overlap(some: Collection[str], others: Collection[str]) -> bool:

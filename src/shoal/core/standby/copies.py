@@ -15,7 +15,7 @@ from shoal.core.data.volumes.moves.obstacles import conflicting_move
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_source
 from shoal.core.settings.swarm import STANDBY_FAILOVER
-from shoal.core.standby.pooling import data_on, is_standby_on
+from shoal.core.standby.pooling import data_on, has_data_on, is_standby_on, pooled_of_stack
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
@@ -23,7 +23,14 @@ from shoal.model.base import replace
 from shoal.model.objects import Node, Service, node_name
 from shoal.model.states import Availability, NodeState
 from shoal.model.volumes.records import CopyState
-from shoal.model.volumes.standby import NODE_POOLS, STANDBYS, PoolSnapshot, Standby, standby_key
+from shoal.model.volumes.standby import (
+    NODE_POOLS,
+    STANDBYS,
+    UPDATE_SNAPSHOT_KEPT_NS,
+    PoolSnapshot,
+    Standby,
+    standby_key,
+)
 
 ROUND_SECONDS = 5.0
 PROMISED_AGE_NS = 15 * SECOND_NS
@@ -33,33 +40,32 @@ OVERDUE_AGE_NS = 60 * SECOND_NS
 STANDBY_PATIENCE_NS = 60 * SECOND_NS
 # Removing a node gives its data up, but its copy may be all that is left of that.
 ORPHAN_KEPT_NS = 7 * 24 * 3600 * SECOND_NS
-DEPLOYMENTS_KEPT = 3
-DEPLOYMENT_SNAPSHOT_KEPT_NS = 24 * 3600 * SECOND_NS
 
 
-def wanted_standbys(view: SwarmView, now_ns: int) -> dict[str, Standby]:
-    """Return the records that there should be, by their keys. A copy stays as long as a slot needs what it has."""
+def possible_keys(view: SwarmView) -> set[str]:
+    """Return the keys of the copies that exist, and of those that the pools may need."""
+    pools = NODE_POOLS.all(view)
+    of_pools = {standby_key(node_id, stack) for node_id, pool in pools.items() for stack in pool.stacks.values()}
+    return of_pools.union(map(STANDBYS.key_of, view.records(STANDBYS.topic)))
+
+
+def wanted_standby(view: SwarmView, key: str, now_ns: int) -> Standby | None:
+    """Return the record that there should be under a key. A copy stays as long as a slot needs what it has."""
     if not is_standby_on(view):
-        return {}
-    catalog, stored = Catalog(view), STANDBYS.all(view)
-    wanted = {key: standby for key, standby in stored.items() if data_on(catalog, standby.sources, standby.node_id)}
-    for key, standby in stored.items():
-        if view.node(standby.node_id) is None:
-            orphan = replace(standby, orphaned_at_ns=standby.orphaned_at_ns or now_ns)
-            wanted.pop(key, None)
-            wanted |= {key: orphan} if now_ns - orphan.orphaned_at_ns < ORPHAN_KEPT_NS else {}
-    for node_id, pool in NODE_POOLS.all(view).items():
-        for source in data_on(catalog, tuple(pool.stacks), node_id) if view.node(node_id) else ():
-            key = standby_key(node_id, pool.stacks[source])
-            new = Standby(node_id=node_id, hostname=node_name(view.node(node_id), node_id), stack=pool.stacks[source])
-            wanted[key] = stored.get(key, new)
-    return wanted
+        return None
+    node_id, _, stack = key.partition("/")
+    node, stored = view.node(node_id), STANDBYS.get(view, key)
+    if node is None:
+        orphan = stored and replace(stored, orphaned_at_ns=stored.orphaned_at_ns or now_ns)
+        return orphan if orphan is not None and now_ns - orphan.orphaned_at_ns < ORPHAN_KEPT_NS else None
+    standby = stored or Standby(node_id=node_id, hostname=node_name(node, node_id), stack=stack)
+    is_needed = has_data_on(Catalog(view), (*standby.sources, *pooled_of_stack(view, node_id, stack)), node_id)
+    return standby if is_needed else None
 
 
 def sources_to_copy(view: SwarmView, standby: Standby) -> tuple[str, ...]:
     """Return what the next copy must have: the data in the pool, and what the last copy has that a service misses."""
-    catalog, pool = Catalog(view), NODE_POOLS.get(view, standby.node_id)
-    pooled = [source for source, stack in pool.stacks.items() if stack == standby.stack] if pool is not None else []
+    catalog, pooled = Catalog(view), pooled_of_stack(view, standby.node_id, standby.stack)
     missed = [source for source in standby.sources if _is_missed(view, catalog, source, standby.node_id)]
     return data_on(catalog, sorted({*pooled, *missed}), standby.node_id)
 
@@ -92,12 +98,12 @@ def standby_services(view: SwarmView, node_id: str) -> Iterator[Service]:
             yield from services_of_copy(view, standby)
 
 
-def choose_standby(view: SwarmView, standby: Standby, now_ns: int) -> Node | None:
-    """Return the node that gets the next round of a copy.
+def choose_standby(view: SwarmView, standby: Standby, now_ns: int, services: Sequence[Service]) -> Node | None:
+    """Return the node that gets the next round of a copy. `services`: those of the copy.
 
     The order of the nodes' numbers gives all stacks of a node the same standby, which those need that share a volume.
     """
-    services, pools, origin = services_of_copy(view, standby), NODE_POOLS.all(view), view.node(standby.node_id)
+    pools, origin = NODE_POOLS.all(view), view.node(standby.node_id)
     cluster = view.cluster()
     # a node that is cut off from the leader can only ask managers for their promise
     needs_manager = cluster is not None and bool(STANDBY_FAILOVER.of(cluster.spec.labels))
@@ -127,14 +133,11 @@ def choose_standby(view: SwarmView, standby: Standby, now_ns: int) -> Node | Non
 def needless_snapshots(
     snapshots: Sequence[PoolSnapshot], own_id: str, standby_keys: Sequence[str], now_ns: int
 ) -> list[PoolSnapshot]:
-    """Return what a node removes of its snapshots, which are sorted by their age. `standby_keys`: those that stay."""
-    needless = []
-    for position, snapshot in enumerate(snapshots):
-        if not snapshot.deployment:
-            is_needed = standby_key(snapshot.origin_id or own_id, snapshot.stack) in standby_keys
-        else:
-            later = [other for other in snapshots[position + 1 :] if other.deployment and other.stack == snapshot.stack]
-            is_needed = len(later) < DEPLOYMENTS_KEPT and now_ns - snapshot.at_ns < DEPLOYMENT_SNAPSHOT_KEPT_NS
-        if not is_needed:
-            needless.append(snapshot)
-    return needless
+    """Return what a node removes of its snapshots. `standby_keys`: the copies that stay."""
+
+    def is_needed(snapshot: PoolSnapshot) -> bool:
+        if snapshot.deployment:
+            return now_ns - snapshot.at_ns < UPDATE_SNAPSHOT_KEPT_NS
+        return standby_key(snapshot.origin_id or own_id, snapshot.stack) in standby_keys
+
+    return [snapshot for snapshot in snapshots if not is_needed(snapshot)]

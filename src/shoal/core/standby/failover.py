@@ -13,7 +13,7 @@ from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obs
 from shoal.core.data.volumes.moves.requests import refuse_conflicting_move
 from shoal.core.deployments.history import last_deployment, services_of
 from shoal.core.services.data_sources import is_part_of
-from shoal.core.standby.pooling import data_on, is_pooled
+from shoal.core.standby.pooling import data_on, has_data_on, is_pooled
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
@@ -54,7 +54,7 @@ def standbys_of(view: SwarmView, node_id: str) -> list[Standby]:
     """Return the copies of a node that have data which a slot still needs."""
     catalog = Catalog(view)
     of_node = (standby for _, standby in sorted(STANDBYS.all(view).items()) if standby.node_id == node_id)
-    return [standby for standby in of_node if not standby.standby_id or data_on(catalog, standby.sources, node_id)]
+    return [each for each in of_node if not each.standby_id or has_data_on(catalog, each.sources, node_id)]
 
 
 def parts_of(view: SwarmView, standby: Standby, now_ns: int) -> list[Part]:
@@ -109,7 +109,8 @@ def _obstacle(view: SwarmView, standby: Standby, group: Group, needed: tuple[str
     target, obstacle = view.node(standby.standby_id), target_obstacle(view, standby)
     if target is None or obstacle:
         return obstacle
-    beside = (other for other in standbys_of(view, standby.node_id) if other.standby_id == target.id)
+    ends = (standby.node_id, target.id)
+    beside = (other for other in STANDBYS.all(view).values() if (other.node_id, other.standby_id) == ends)
     copied = [source for other in beside for source in other.sources]
     for source in needed:
         if not is_part_of(source, copied):

@@ -14,6 +14,7 @@ from shoal.core.standby.copies import OVERDUE_AGE_NS, PROMISED_AGE_NS, choose_st
 from shoal.core.standby.failover import parts_of, standbys_of, target_obstacle
 from shoal.core.standby.leases import failover_after_ns, wanted_lease
 from shoal.core.standby.pooling import is_pooled, is_standby_on, pool_of, pooled_sources
+from shoal.core.standby.update_snapshots import missed_snapshots
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
@@ -68,6 +69,7 @@ def standby_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
         yield from _lease_findings(view, node)
     if not is_standby_on(view):
         return
+    yield from missed_snapshots(view, now_ns)
     for standby in STANDBYS.all(view).values():
         node = view.node(standby.node_id)
         if node is not None and not is_down(node):
@@ -80,7 +82,7 @@ def _copy_findings(view: SwarmView, standby: Standby, now_ns: int) -> Iterator[F
     names, subject = [service.spec.name for service in services], standby.stack or standby.hostname
     what = f"{f'stack {standby.stack}' if standby.stack else 'the services'} on node {standby.hostname}"
     why = standby.error or "it is still being copied"
-    if choose_standby(view, standby, now_ns) is None:
+    if choose_standby(view, standby, now_ns, services) is None:
         why = "no other node with a pool is up and not drained"
     if not standby.standby_id:
         yield causes.NO_STANDBY.about(subject, services=names, what=what, why=why, key=standby.key)

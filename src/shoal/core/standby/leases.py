@@ -17,7 +17,7 @@ from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.objects import Node
 from shoal.model.volumes.moves import MOVES
-from shoal.model.volumes.standby import POOL_LEASES, LeaseTerms, PoolLease
+from shoal.model.volumes.standby import POOL_LEASES, STANDBYS, LeaseTerms, PoolLease
 
 
 def failover_after_ns(view: SwarmView) -> int:
@@ -28,7 +28,7 @@ def failover_after_ns(view: SwarmView) -> int:
 
 def wanted_lease(view: SwarmView, node_id: str) -> PoolLease | None:
     """A node whose standbys are all workers gets none: it couldn't ask them, so any election could stop it."""
-    standbys = (view.node(standby.standby_id) for standby in standbys_of(view, node_id))
+    standbys = (view.node(each.standby_id) for each in STANDBYS.all(view).values() if each.node_id == node_id)
     promiser_ids = sorted({node.id for node in standbys if node is not None and node.manager_status is not None})
     if not promiser_ids or not failover_after_ns(view):
         return None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from shoal.core.data.copies.catalog import Catalog
@@ -54,18 +54,31 @@ def pool_of(view: SwarmView, node_id: str) -> NodePool:
     return NODE_POOLS.get(view, node_id) or NodePool()
 
 
+def pooled_of_stack(view: SwarmView, node_id: str, stack: str) -> list[str]:
+    return [source for source, its_stack in pool_of(view, node_id).stacks.items() if its_stack == stack]
+
+
 def data_on(catalog: Catalog, sources: Sequence[str], node_id: str) -> tuple[str, ...]:
     """Return those of these volumes and folders for which a slot still depends on a node."""
-    known = [source for source in catalog.sources() if is_part_of(source, sources)]
-    bindings = [binding for source in known for binding in catalog.bindings_in_force(source)]
-    needed = [binding.source for binding in bindings if binding.node_id == node_id and not catalog.is_given_up(binding)]
-    return tuple(source for source in sources if any(is_part_of(each, (source,)) for each in needed))
+
+    def is_needed(source: str) -> bool:
+        bindings = (each for each in catalog.bindings_in_force(source) if each.node_id == node_id)
+        return not all(map(catalog.is_given_up, bindings))
+
+    return tuple(source for source in sources if any(map(is_needed, catalog.parts_of(source))))
+
+
+def has_data_on(catalog: Catalog, sources: Sequence[str], node_id: str) -> bool:
+    """Whether `data_on` would return any."""
+    return any(data_on(catalog, (source,), node_id) for source in sources)
 
 
 def wanted_in_pool(view: SwarmView, node_id: str) -> dict[str, str]:
-    """Return the data that slots have on a node and that belongs in its pool, each source with its stack."""
+    """Return the data that slots have on a node and that has yet to enter its pool, each source with its stack."""
     catalog, wanted = Catalog(view), {}
-    for binding in catalog.firm_bindings_of_node(node_id):
+    pooled = pool_of(view, node_id).stacks
+    outside = (source for source in catalog.sources() if not is_part_of(source, pooled))
+    for binding in (each for source in outside for each in catalog.firm_bindings_on(source, node_id)):
         service = view.service_named(binding.service_name)
         if service is None or catalog.copy_of(binding).state != CopyState.CURRENT:
             continue
@@ -76,12 +89,7 @@ def wanted_in_pool(view: SwarmView, node_id: str) -> dict[str, str]:
 
 def moves_within_node(view: SwarmView, node_id: str, *, is_leaving: bool) -> list[MoveWithinNode]:
     """Return what has yet to enter or to leave a node's pool. Each group of services restarts once."""
-    pooled = pool_of(view, node_id).stacks
-    due = dict(pooled)
-    if not is_leaving:
-        due = {
-            source: stack for source, stack in wanted_in_pool(view, node_id).items() if not is_part_of(source, pooled)
-        }
+    due = dict(pool_of(view, node_id).stacks) if is_leaving else wanted_in_pool(view, node_id)
     moves = []
     while due:
         first = min(due)
@@ -94,16 +102,21 @@ def moves_within_node(view: SwarmView, node_id: str, *, is_leaving: bool) -> lis
     return moves
 
 
-def left_behind(view: SwarmView, node_id: str) -> tuple[str, ...]:
-    """Return the pooled data whose slots have all gone on elsewhere, as after a failover."""
+def left_behind(view: SwarmView, node_id: str, sources: Iterable[str]) -> tuple[str, ...]:
+    """Return those of a node's volumes and folders whose slots have all gone on elsewhere, as after a failover."""
     catalog = Catalog(view)
-    once_used = (source for source in pool_of(view, node_id).stacks if catalog.firm_bindings_on(source, node_id))
-    return tuple(sorted(source for source in once_used if not data_on(catalog, (source,), node_id)))
+    return tuple(sorted(source for source in sources if is_left_behind(catalog, source, node_id)))
+
+
+def is_left_behind(catalog: Catalog, source: str, node_id: str) -> bool:
+    was_used = bool(catalog.firm_bindings_on(source, node_id))
+    return was_used and not data_on(catalog, (source,), node_id)
 
 
 def outdated_folders(view: SwarmView, node_id: str) -> list[MoveWithinNode]:
     """They leave the pool, since nobody could rename or remove a mount point, and no move could come back to it."""
-    stacks, folders = pool_of(view, node_id).stacks, filter(is_folder, left_behind(view, node_id))
+    stacks = pool_of(view, node_id).stacks
+    folders = left_behind(view, node_id, filter(is_folder, stacks))
     unused = (path for path in folders if not tasks_with(view, (path,), node_id))
     return [MoveWithinNode({path: stacks[path]}, (), is_leaving=True) for path in unused]
 

@@ -182,7 +182,9 @@ class DiskWatch:
         if not pool.exists:
             return list(places)
         pooled = pool.mounted()
-        return [pool.mount, *(place for place in places if not any(map(place.resolve().is_relative_to, pooled)))]
+        real_places = {place: place.resolve() for place in places}
+        outside = (place for place, real in real_places.items() if pooled.keys().isdisjoint((real, *real.parents)))
+        return [pool.mount, *outside]
 
 
 def _one_per_filesystem(places: Iterable[Path]) -> list[Path]:

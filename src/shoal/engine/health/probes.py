@@ -125,7 +125,7 @@ class Probes:
             ProbeRefused: it could not be started.
             Unavailable: the keeper died meanwhile, so the result is unknown.
         """
-        prober = await self._prober(live.container, key)
+        prober = await self._prober(live, key)
         if prober is None:
             return await self._run_single(live, key, timeout_seconds)
         prober.pipes.request()
@@ -143,7 +143,7 @@ class Probes:
                 await prober.kill()
                 self.stop_prober(key)
 
-    async def _prober(self, container: Container, key: str) -> _Process | None:
+    async def _prober(self, live: ContainerEntry, key: str) -> _Process | None:
         """Return the container's prober, starting it if necessary; None if it can't have one."""
         prober = self._probers.get(key)
         if prober is not None and not prober.ended.done():
@@ -154,14 +154,14 @@ class Probes:
         if key in self._without_prober:
             return None
         try:
-            self._probers[key] = prober = await self._start(container, key, "prober")
+            self._probers[key] = prober = await self._start(live, key, "prober")
         except ProbeRefused:
             self._without_prober.add(key)
             return None
         return prober
 
     async def _run_single(self, live: ContainerEntry, key: str, timeout_seconds: float) -> ProbeResult:
-        process = await self._start(live.container, key, "single")
+        process = await self._start(live, key, "single")
         try:
             if not await _ends_in_time(live, timeout_seconds, process.ended):
                 return await process.time_out()
@@ -170,8 +170,8 @@ class Probes:
             with contextlib.closing(process.pipes):
                 await process.kill()
 
-    async def _start(self, container: Container, key: str, name: str) -> _Process:
-        directory = self._directory / key / name
+    async def _start(self, live: ContainerEntry, key: str, name: str) -> _Process:
+        container, directory = live.container, self._directory / key / name
         try:
             await asyncio.to_thread(_check, container, directory)
         except InvalidArgument as error:
@@ -180,7 +180,7 @@ class Probes:
         process = self._processes[process_id] = _Process(ProbePipes(directory, takes_input=name == "prober"))
         process.ended.add_done_callback(lambda _: self._processes.pop(process_id, None))
         try:
-            async with self._starts:
+            async with self._starts, live.freezer.take(alone=False):
                 response = await self._keeper.request(
                     "exec",
                     repeat=False,

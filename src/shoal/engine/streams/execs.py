@@ -167,6 +167,7 @@ class Execs:
         if command.is_requested:
             raise Conflict(f"Error: Exec command {exec_id} has already run")
         check_runs(container)
+        live = self._live.find(container.id)
         command.is_requested = True
         config = command.record.config
         if console_size is not None:
@@ -178,7 +179,8 @@ class Execs:
         console = self._layout.consoles / exec_id[:_CONSOLE_NAME_LENGTH]
         try:
             await self._work.in_thread(lambda: self._prepare(directory, container, config))
-            pid = await self._run(command, config, container, stream, console)
+            async with live.freezer.take(alone=False):
+                pid = await self._run(command, config, container, stream, console)
         except BaseException as error:
             await stream.abort()
             self._fail(command, error)

@@ -119,7 +119,7 @@ class LocalVolumes:
         return tuple(self._located(volume) for _, volume in sorted(self._known.copy().items()))
 
     def _located(self, volume: Volume) -> Volume:
-        return replace(volume, mountpoint=str(self.path(volume.name)))
+        return replace(volume, mountpoint=f"{self._root}/{volume.name}/{DATA}")
 
     def create(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> Volume:
         """Return the volume of that name, creating it with these options and labels if it doesn't exist.

@@ -55,6 +55,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.rollback_target import rollback_target
 from shoal.manager.lookup import ingress_network
+from shoal.manager.loops.snapshot_waits import SnapshotWaits, concerns_orchestrator
 from shoal.manager.reconciler import ALL, Reconciler, ReconcileResult
 from shoal.model.base import replace
 from shoal.model.members import MEMBERS, PRIMARIES
@@ -83,8 +84,9 @@ def orchestrator(
     ignores_progress: set[str] = set()
     # resources of nodes whose tasks are known to fit, to avoid adding up the reservations again
     known_to_fit: dict[str, Resources] = {}
-    # services whose last plan was made while they waited for another service, or for a node
+    # services whose last plan was made while they waited for another service, a node or a snapshot
     waiting: dict[str, None] = {}
+    snapshot_waits = SnapshotWaits()
 
     def keys_of_change(view: View, change: Change) -> Iterable[str]:
         keys = _affected_services(view, change, ignores_progress, known_to_fit)
@@ -99,6 +101,9 @@ def orchestrator(
         shared = Lookups(gets_traffic=gets_traffic, cut_off_tasks=cache(lambda: CutOffs(view).of_tasks))
         results: dict[str, ReconcileResult] = {}
         for key in keys:
+            if end_ns := snapshot_waits.end_ns(view, key, now_ns):
+                results[key], waiting[key] = ReconcileResult(wake_at_ns=end_ns), None
+                continue
             service = view.service(key)
             lingering = lingering_nodes(view, service, drained) if service and drained else {}
             handover = plan_handover(view, service, leaving, now_ns) if service and leaving else Handover()
@@ -115,7 +120,8 @@ def orchestrator(
         name="orchestrator",
         store=store,
         clock=clock,
-        kinds=("service", "task", "node"),
+        kinds=("service", "task", "node", "record"),
+        only=concerns_orchestrator,
         keys_of_change=keys_of_change,
         all_keys=_services_and_orphans,
         plan=plan,

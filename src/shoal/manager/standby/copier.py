@@ -10,7 +10,8 @@ import structlog
 
 from shoal.core.data.copies.damage import sources_with_accepted_damage
 from shoal.core.standby.copies import ROUND_SECONDS, reason_to_keep_copy, sources_to_copy
-from shoal.core.standby.pooling import left_behind
+from shoal.core.standby.last_copies import awaited_copies
+from shoal.core.standby.pooling import left_behind, pooled_of_stack
 from shoal.errors import Conflict, NotLeader, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.manager.volumes.nodes import KeptStreams, relay_pieces
@@ -86,6 +87,8 @@ class Copier:
         sources = sources_to_copy(self._store.view, standby)
         if reason := reason_to_keep_copy(self._store.view, standby, (*sources, *standby.sources)):
             raise Conflict(reason)
+        if self._key in awaited_copies(self._store.view, self._target_id):
+            raise Conflict("its standby node has yet to keep the last copy as replaced data: see shoal node ls")
         if not sources:
             raise Conflict(f"its data is not in the pool of node {standby.hostname}")
         return sources
@@ -93,14 +96,15 @@ class Copier:
     async def _send(self, standby: Standby, sources: tuple[str, ...], base_id: str) -> PoolSnapshot:
         """Return the snapshot that the target has afterwards."""
         origin, target = await self._streams.to(standby.node_id), await self._streams.to(self._target_id)
+        view = self._store.view
         taken = await origin.request(
             pool_calls.SendSnapshot(
                 stack=standby.stack,
                 at_ns=self._store.clock.now_ns(),
                 base_id=base_id,
                 required=sources,
-                unchecked=sources_with_accepted_damage(self._store.view, sources, standby.node_id),
-                left_behind=left_behind(self._store.view, standby.node_id),
+                unchecked=sources_with_accepted_damage(view, sources, standby.node_id),
+                left_behind=left_behind(view, standby.node_id, pooled_of_stack(view, standby.node_id, standby.stack)),
             )
         )
         # The origin doesn't choose the place of its copy, so it can't touch the copies of others.

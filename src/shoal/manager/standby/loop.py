@@ -6,19 +6,22 @@ import asyncio
 from collections.abc import Hashable, Iterator
 from functools import partial
 
+from shoal.core.standby.affected_copies import affected_keys
 from shoal.core.standby.copies import (
     PROMISED_AGE_NS,
     ROUND_SECONDS,
     choose_standby,
+    possible_keys,
     services_of_copy,
-    wanted_standbys,
+    wanted_standby,
 )
+from shoal.core.standby.last_copies import plan_last_copy
 from shoal.core.standby.leases import awaits_failover, wanted_lease
 from shoal.core.standby.pooling import is_standby_on
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.manager.background_work import BackgroundWork, Work
-from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
+from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.manager.standby.copier import Copier, copy_among
 from shoal.manager.standby.leases import PoolLeases
 from shoal.manager.standby.pools import PoolTender
@@ -26,9 +29,11 @@ from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.objects import Node, Revision
+from shoal.model.objects import Node, Record, Revision
 from shoal.model.states import NodeState
 from shoal.model.volumes import calls, pool_calls
+from shoal.model.volumes.moves import MOVES
+from shoal.model.volumes.records import DATA_RECORDS
 from shoal.model.volumes.standby import NODE_POOLS, POOL_LEASES, STANDBYS, Standby
 from shoal.store.store import Planned
 from shoal.store.view import View
@@ -37,6 +42,9 @@ from shoal.store.view import View
 PREPARATION_RETRY_SECONDS = 60.0
 # An image that is pulled by its tag is looked up again each time, and registries limit that.
 PREPARATION_SECONDS = 24 * 3600.0
+# the loop's keys beside those of the copies
+_NODES, _AGES = "nodes", "ages"
+_TOPICS = {kind.topic for kind in (STANDBYS, NODE_POOLS, POOL_LEASES, DATA_RECORDS, MOVES)}
 
 
 class Standbys:
@@ -49,29 +57,48 @@ class Standbys:
         self._restarting = asyncio.Lock()
         self._sending_all = asyncio.Lock()
         self._started_at_ns = work.store.clock.now_ns()
+        # by the key of a copy, as of its last plan
+        self._work_for_copies: dict[str, dict[Hashable, Work]] = {}
         self.loop = Reconciler(
             "standby copies",
             work.store,
             work.store.clock,
             ("record", "node", "service", "cluster"),
-            plan=all_at_once(self._plan),
+            only=lambda change: not isinstance(value := change.new or change.old, Record) or value.topic in _TOPICS,
+            keys_of_change=lambda view, change: (_NODES, *affected_keys(view, change.old, change.new)),
+            all_keys=lambda view: (_NODES, _AGES, *sorted(possible_keys(view))),
+            plan=each_key(self._plan),
             background=BackgroundWork(self._wanted_work),
         )
 
-    def _plan(self, view: View, now_ns: int) -> ReconcileResult:
-        stored = STANDBYS.all(view)
-        wanted = {key: self._with_lag(standby, now_ns) for key, standby in wanted_standbys(view, now_ns).items()}
-        actions: list[Action] = [
-            STANDBYS.put(view, key, each) for key, each in wanted.items() if each != stored.get(key)
-        ]
-        for key in stored.keys() - wanted.keys():
-            actions.append(STANDBYS.remove(view, key))
+    def _plan(self, view: View, key: str, now_ns: int) -> ReconcileResult:
+        if key == _NODES:
+            return _plan_nodes(view)
+        if key == _AGES:
+            return self._watch_ages(view, now_ns)
+        return self._plan_copy(view, key, now_ns)
+
+    def _watch_ages(self, view: View, now_ns: int) -> ReconcileResult:
+        """The age of a copy changes without any write, and so does the time for which its holder has been down."""
+        for key, standby in STANDBYS.all(view).items():
+            if self._with_lag(standby, now_ns) != standby or is_down(view.node(standby.standby_id)):
+                self.loop.wake(key)
+        return ReconcileResult(wake_in_seconds=ROUND_SECONDS / 2)
+
+    def _plan_copy(self, view: View, key: str, now_ns: int) -> ReconcileResult:
+        stored, wanted = STANDBYS.get(view, key), wanted_standby(view, key, now_ns)
+        actions = plan_last_copy(view, stored, is_wanted=wanted is not None) if stored is not None else []
+        if stored is not None:
+            self._work_for_copies[key] = dict(self._work_for_copy(view, stored, now_ns))
+        else:
+            self._work_for_copies.pop(key, None)
             self._work.standby_times_ns.pop(key, None)
             self._work.standby_targets.pop(key, None)
-        for kind in (NODE_POOLS, POOL_LEASES):
-            actions += [kind.remove(view, node_id) for node_id in kind.all(view) if view.node(node_id) is None]
-        # the age of a copy changes without any write
-        return ReconcileResult(actions=actions, wake_in_seconds=ROUND_SECONDS / 2 if wanted else None)
+        if wanted is None:
+            actions += [STANDBYS.remove(view, key)] if stored is not None else []
+        elif (wanted := self._with_lag(wanted, now_ns)) != stored:
+            actions.append(STANDBYS.put(view, key, wanted))
+        return ReconcileResult(actions=actions)
 
     def _with_lag(self, standby: Standby, now_ns: int) -> Standby:
         if not standby.standby_id:
@@ -83,7 +110,7 @@ class Standbys:
 
     def _wanted_work(self, view: View) -> dict[Hashable, Work]:
         now_ns = self._store.clock.now_ns()
-        wanted = dict(self._work_for_copies(view, now_ns))
+        wanted = {key: work for of_copy in self._work_for_copies.values() for key, work in of_copy.items()}
         for node in view.nodes():
             wanted |= self._work_for_node(view, node, now_ns)
         return wanted
@@ -100,21 +127,17 @@ class Standbys:
         if lease is not None or node.id in self._leases.leased_ids or POOL_LEASES.get(view, node.id) is not None:
             yield (node.id, "lease", lease), partial(self._leases.renew, node.id)
 
-    def _work_for_copies(self, view: View, now_ns: int) -> Iterator[tuple[Hashable, Work]]:
-        for key, standby in STANDBYS.all(view).items():
-            origin, target = view.node(standby.node_id), choose_standby(view, standby, now_ns)
-            if origin is not None and not is_down(origin) and target is not None:
-                self._work.standby_targets[key] = target.id
-                yield (key, "copy", target.id), partial(self._copy, key, target.id)
-            holder = view.node(standby.standby_id)
-            if holder is not None and holder.status.state == NodeState.READY:
-                services = services_of_copy(view, standby)
-                revisions = tuple(filter(None, (view.revision(each.id, each.spec_version) for each in services)))
-                revision_ids = (revision.id for revision in revisions)
-                yield (
-                    (key, "images", holder.id, standby.sources, *revision_ids),
-                    partial(self._prepare, standby, revisions),
-                )
+    def _work_for_copy(self, view: View, standby: Standby, now_ns: int) -> Iterator[tuple[Hashable, Work]]:
+        key, services = standby.key, services_of_copy(view, standby)
+        origin, target = view.node(standby.node_id), choose_standby(view, standby, now_ns, services)
+        if origin is not None and not is_down(origin) and target is not None:
+            self._work.standby_targets[key] = target.id
+            yield (key, "copy", target.id), partial(self._copy, key, target.id)
+        holder = view.node(standby.standby_id)
+        if holder is not None and holder.status.state == NodeState.READY:
+            revisions = tuple(filter(None, (view.revision(each.id, each.spec_version) for each in services)))
+            revision_ids = (revision.id for revision in revisions)
+            yield (key, "images", holder.id, standby.sources, *revision_ids), partial(self._prepare, standby, revisions)
 
     async def _tend(self, node_id: str) -> None:
         await PoolTender(self._work, node_id, self._note_report, self._restarting).run()
@@ -125,7 +148,7 @@ class Standbys:
     def _note_report(self, node_id: str, found: pool_calls.PoolFound) -> None:
         if found.has_lease != (node_id in self._leases.leased_ids):
             self._leases.leased_ids ^= {node_id}
-            self.loop.wake()
+            self.loop.wake(_NODES)
         times_ns = self._work.standby_times_ns
         for key, standby in STANDBYS.all(self._store.view).items():
             if standby.standby_id == node_id and (copy := copy_among(found.snapshots, standby)) is not None:
@@ -160,3 +183,12 @@ class Standbys:
 
         await self._store.update_with_retries(plan)
         return PREPARATION_RETRY_SECONDS if obstacles else PREPARATION_SECONDS
+
+
+def _plan_nodes(view: View) -> ReconcileResult:
+    """Remove the records of nodes that have left."""
+    actions: list[Action] = []
+    for kind in (NODE_POOLS, POOL_LEASES):
+        node_ids = map(kind.key_of, view.records(kind.topic))
+        actions += [kind.remove(view, node_id) for node_id in node_ids if view.node(node_id) is None]
+    return ReconcileResult(actions=actions)

@@ -10,6 +10,7 @@ import structlog
 
 from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.core.standby.copies import ROUND_SECONDS
+from shoal.core.standby.last_copies import awaited_copies
 from shoal.core.standby.pooling import (
     MoveWithinNode,
     due_moves,
@@ -82,10 +83,10 @@ class PoolTender:
         async with self._reading:
             view = self._store.view
             keys = [key for key, each in STANDBYS.all(view).items() if self._keeps_snapshots_of(each)]
+            awaited = awaited_copies(view, self._node_id)
+            call = pool_calls.TendPool(is_wanted=is_standby_on(view) or bool(awaited), standby_keys=(*keys, *awaited))
             try:
-                found = await self._streams.request(
-                    self._node_id, pool_calls.TendPool(is_wanted=is_standby_on(view), standby_keys=tuple(keys))
-                )
+                found = await self._streams.request(self._node_id, call)
             except ShoalError as error:
                 await self._streams.close()
                 if isinstance(error, Unavailable):

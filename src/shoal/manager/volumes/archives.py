@@ -12,6 +12,7 @@ from shoal.core.data.copies.damage import damage_obstacle, sources_with_accepted
 from shoal.core.data.volumes.moves.groups import tasks_using
 from shoal.core.data.volumes.moves.requests import plan_new_move, refuse_conflicting_move
 from shoal.core.members.quorum import reason_to_keep_any
+from shoal.core.standby.last_copies import plan_keeping
 from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
 from shoal.lib.units import SECOND_NS
 from shoal.manager.lookup import find_node
@@ -38,7 +39,7 @@ async def begin_import(work: DataWork, request: ImportRequest) -> Move:
         volumes = tuple(known_spelling(view, each) for each in request.volumes)
         chosen = find_node(view, request.node) if request.node else None
         move = new_import(view, move_id, volumes, chosen, work.store.clock.now_ns())
-        return Planned(plan_new_move(view, move), move)
+        return Planned([*plan_keeping(view, move.volumes), *plan_new_move(view, move)], move)
 
     work.uploads[move_id] = Upload()
     try:

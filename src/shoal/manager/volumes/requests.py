@@ -18,7 +18,7 @@ from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.drain import failed_drains
 from shoal.core.data.volumes.moves.groups import holders
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle
-from shoal.core.standby.last_copies import check_restore_of_newest_backup
+from shoal.core.standby.last_copies import check_restore_of_newest_backup, keeping_notes, plan_keeping
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.lookup import find_node
@@ -129,10 +129,15 @@ async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeReq
             renamed_sources={name: volume} if held and name != volume else {},
         )
         move = restores.new_restore(view, draft, chosen, snapshots, node, found.folders)
-        return Planned(requests.plan_new_move(view, move), move)
+        return Planned([*plan_keeping(view, overwritten(move)), *requests.plan_new_move(view, move)], move)
+
+    def overwritten(move: Move) -> tuple[str, ...]:
+        is_from_standby_copy = held is not None and bool(held.snapshot.origin_id)
+        return () if is_from_standby_copy else move.volumes
 
     def warnings_about(move: Move) -> list[str]:
-        return restores.partial_restore_warnings(move, chosen, snapshots) if name == replaced else []
+        partial = restores.partial_restore_warnings(move, chosen, snapshots) if name == replaced else []
+        return [*partial, *keeping_notes(work.store.view, overwritten(move))]
 
     return PreparedRestore(plan, warnings_about, snapshots)
 
@@ -164,7 +169,7 @@ async def accept_copy(
         requests.refuse_conflicting_move(view, (volume,), ())
         actions = plan_acceptance(view, volume, node, work.ids.new, work.store.clock.now_ns())
         rebuilds = plan_rebuilds(view, volume) if accepts_rebuilds else []
-        return Planned([*actions, *rebuilds], bool(rebuilds))
+        return Planned([*plan_keeping(view, (volume,)), *actions, *rebuilds], bool(rebuilds))
 
     return await work.store.update_with_retries(plan, actor)
 

@@ -252,6 +252,10 @@ REFUSED_FAILOVER = Cause("refused-failover", kinds.STANDBY, "a failover of {what
     meaning="The standby node has the data, but couldn't run its services.",
     steps=(RemedyStep("if they may wait for their host:", "shoal finding accept standby {name}"),),
     severity=RISK, key="{key}/refused")
+MISSED_SNAPSHOT = Cause("missed-snapshot", kinds.STANDBY, "{name} has no snapshot from before {update}: {why}",
+    meaning="An update has gone on although the snapshot before it has failed.",
+    steps=(RemedyStep("if that update has damaged data, restore a backup; otherwise:",
+                      "shoal finding accept standby {name}"),), severity=RISK, key="{name}/snapshot")
 MANUAL_FAILOVER = Cause("manual-failover", kinds.STANDBY, "a failover of node {name} would wait for a person: {why}",
     meaning="A node has no lease in spite of `--standby-failover`.",
     steps=(RemedyStep("have three managers that can run its services"),), severity=RISK, key="{id}/lease")

@@ -95,11 +95,12 @@ class KeepStandbyCopy(Struct, Call[Done], tag="keep-standby-copy"):
 
 
 class KeepSnapshot(Struct, Call[Done], tag="keep-snapshot"):
-    """Takes a snapshot before a deployment. It doesn't list what is `left_behind`, whose data is older than `at_ns`."""
+    """Takes a snapshot before an update. It doesn't list what is `left_behind`, whose data is older than `at_ns`."""
 
     stack: str
     at_ns: int
     deployment: int
+    service: str = ""
     left_behind: tuple[str, ...] = ()
 
 
@@ -110,6 +111,14 @@ class CloneSnapshot(Struct, Call[Done], tag="clone-snapshot"):
     volume: str
     source: str
     snapshot_id: str
+
+
+class KeepAsReplaced(Struct, Call[Done], tag="keep-as-replaced"):
+    """Makes replaced data of a volume or folder in a standby copy, so that it stays until a user removes it."""
+
+    origin_id: str
+    stack: str
+    source: str
 
 
 class OfferPoolLease(Struct, Call[Done], tag="offer-pool-lease"):
@@ -138,6 +147,7 @@ PoolCall = (
     | KeepStandbyCopy
     | KeepSnapshot
     | CloneSnapshot
+    | KeepAsReplaced
     | OfferPoolLease
     | GrantPoolLease
     | ReadPromise

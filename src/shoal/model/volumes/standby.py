@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.records import RecordKind
 
 # In place of a repository's secret: the restore takes its data from a snapshot in a pool. No secret has such a name.
 POOL = "(pool)"
+# in place of the number of a deployment: a single service was updated
+NO_DEPLOYMENT = -1
+UPDATE_SNAPSHOT_KEPT_NS = 24 * 3600 * SECOND_NS
 
 
 class PooledSource(Struct):
@@ -22,7 +26,8 @@ class PoolSnapshot(Struct):
     Attributes:
         at_ns: it has all writes from before this time, by the leader's clock. That moves on while nothing changes.
         origin_id: the node that has sent it; empty on that node itself.
-        deployment: the number of the deployment before which it was taken; 0 if it is for a standby copy.
+        deployment: the number of the deployment before which it was taken, or `NO_DEPLOYMENT` and the `service` that
+            was updated; 0 if it is for a standby copy.
     """
 
     id: str
@@ -31,6 +36,23 @@ class PoolSnapshot(Struct):
     sources: dict[str, PooledSource] = {}
     origin_id: str = ""
     deployment: int = 0
+    service: str = ""
+
+
+class UpdateSnapshot(Struct):
+    """The last snapshot that was tried before an update of a stack. `version`: the store's, of that update.
+
+    `deployment`: its number; 0 if only `service` was updated. `error`: why some node has no such snapshot.
+    """
+
+    version: int
+    deployment: int = 0
+    service: str = ""
+    error: str = ""
+
+
+def update_text(deployment: int, service: str) -> str:
+    return f"deployment {deployment}" if deployment > 0 else f"an update of {service or 'a service'}"
 
 
 class NodePool(Struct):
@@ -80,6 +102,29 @@ def standby_key(node_id: str, stack: str) -> str:
     return f"{node_id}/{stack}"
 
 
+class LastCopy(Struct):
+    """A standby copy that was all that was left of some data when other data took that one's place.
+
+    Attributes:
+        due: the volumes and folders that its holder has yet to keep as replaced data. Until then, the copy stays.
+        settled: those that it has kept, or from which services have gone on.
+    """
+
+    holder_id: str
+    origin_id: str
+    stack: str
+    due: tuple[str, ...] = ()
+    settled: tuple[str, ...] = ()
+
+    @property
+    def standby_key(self) -> str:
+        return standby_key(self.origin_id, self.stack)
+
+    @property
+    def key(self) -> str:
+        return f"{self.holder_id}/{self.standby_key}"
+
+
 class PoolLease(Struct):
     """A node's writers stop this long after it has last heard from the leader or from one of `promiser_ids`.
 
@@ -117,5 +162,9 @@ class FailoverPlan(Struct):
 # both by the node's id
 NODE_POOLS = RecordKind("pool", NodePool)
 POOL_LEASES = RecordKind("pool-lease", PoolLease)
+# by `LastCopy.key`
+LAST_COPIES = RecordKind("last-copy", LastCopy)
+# by stack
+UPDATE_SNAPSHOTS = RecordKind("update-snapshot", UpdateSnapshot)
 # by `standby_key`
 STANDBYS = RecordKind("standby", Standby)

@@ -18,10 +18,11 @@ from typing import NamedTuple
 from shoal.core.data.copies.care import Care, care_for
 from shoal.core.data.copies.generations import accepted, with_stamp
 from shoal.core.data.copies.provisional import may_have, remaining_bindings
-from shoal.core.services.data_sources import has_source
+from shoal.core.services.data_sources import has_source, is_folder
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.waits import FOR_MISSING_DATA, wait_of
 from shoal.core.view import SwarmView
+from shoal.language.host_paths import is_within
 from shoal.model.actions import Action
 from shoal.model.base import replace
 from shoal.model.objects import Node, node_name
@@ -53,6 +54,12 @@ class Catalog:
         stored = map(DATA_RECORDS.key_of, self._view.records(DATA_RECORDS.topic))
         stamped = (source for report in self._reports.values() for source in report.stamps)
         return sorted({*stored, *stamped})
+
+    def parts_of(self, source: str) -> list[str]:
+        """Return a volume, or a folder and the recorded ones inside it."""
+        if not is_folder(source):
+            return [source]
+        return [folder for folder in self._folders if is_within(folder, source)]
 
     # -- bindings
 
@@ -293,6 +300,10 @@ class Catalog:
                 if (wait is not None and wait.subject == source) or (is_starting_there and task.data_notice):
                     return True
         return False
+
+    @cached_property
+    def _folders(self) -> list[str]:
+        return list(filter(is_folder, map(DATA_RECORDS.key_of, self._view.records(DATA_RECORDS.topic))))
 
     @cached_property
     def _reports(self) -> dict[str, NodeStamps]:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import fcntl
 import os
 import secrets
 import socket
 import struct
-from collections.abc import Callable, Collection
+import time
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from urllib.parse import quote, unquote
 
@@ -26,11 +28,15 @@ from shoal.model.volumes.standby import PoolSnapshot
 
 # BTRFS_IOC_GET_SUBVOL_INFO (Linux 4.18), the size of its answer, and where that has the last change's transaction
 _GET_SUBVOLUME_INFO, _INFO_BYTES, _CHANGE_OFFSET = 0x81F8943C, 504, 344
+# BTRFS_IOC_SNAP_CREATE_V2 (Linux 2.6.37), its arguments, and their flag BTRFS_SUBVOL_RDONLY
+_CREATE_SNAPSHOT, _SNAPSHOT_ARGUMENTS, _READ_ONLY = 0x50009417, struct.Struct("=q8xQ32x4040s"), 2
+MAX_FLUSHES, QUICK_FLUSH_SECONDS = 3, 0.05
 _STACK_PREFIX = "stack-"
 
 
 def stack_of(entry: str) -> str:
-    return unquote(Path(entry).parent.name.removeprefix(_STACK_PREFIX))
+    _, directory, _ = entry.split("/")
+    return unquote(directory.removeprefix(_STACK_PREFIX))
 
 
 class PoolSnapshots:
@@ -71,11 +77,20 @@ class PoolSnapshots:
         flush(live)
         return _last_change(live) != _last_change(self.path_of(snapshot))
 
+    def prepare(self, snapshot: PoolSnapshot) -> None:
+        """Do what would prolong `take`, during which the writers stand still."""
+        _ensure_subvolume(self.path_of(snapshot).parent)
+        # each pass writes what was written during the one before
+        for _ in range(MAX_FLUSHES):
+            began_at_seconds = time.monotonic()
+            flush(self.live(snapshot.stack))
+            if time.monotonic() - began_at_seconds < QUICK_FLUSH_SECONDS:
+                return
+
     def take(self, snapshot: PoolSnapshot, *, is_writable: bool = False) -> Path:
-        """Make the subvolume of a snapshot. It is only listed after `keep`."""
+        """Make the subvolume of a snapshot, after `prepare`. It is only listed after `keep`."""
         path = self.path_of(snapshot)
-        _ensure_subvolume(path.parent)
-        run("btrfs", "subvolume", "snapshot", *["-r"] * (not is_writable), self.live(snapshot.stack), path)
+        _create_snapshot(self.live(snapshot.stack), path, is_writable)
         return path
 
     def keep(self, snapshot: PoolSnapshot) -> None:
@@ -137,10 +152,23 @@ def _ensure_subvolume(path: Path) -> None:
             raise
 
 
-def _last_change(subvolume: Path) -> int:
-    descriptor = os.open(subvolume, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+@contextlib.contextmanager
+def _opened(directory: Path) -> Iterator[int]:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        info = fcntl.ioctl(descriptor, _GET_SUBVOLUME_INFO, bytes(_INFO_BYTES))
+        yield descriptor
     finally:
         os.close(descriptor)
+
+
+def _create_snapshot(subvolume: Path, path: Path, is_writable: bool) -> None:
+    """The start of the program `btrfs` would prolong the writers' pause."""
+    with _opened(subvolume) as source, _opened(path.parent) as directory:
+        arguments = _SNAPSHOT_ARGUMENTS.pack(source, 0 if is_writable else _READ_ONLY, os.fsencode(path.name))
+        fcntl.ioctl(directory, _CREATE_SNAPSHOT, bytearray(arguments))
+
+
+def _last_change(subvolume: Path) -> int:
+    with _opened(subvolume) as descriptor:
+        info = fcntl.ioctl(descriptor, _GET_SUBVOLUME_INFO, bytes(_INFO_BYTES))
     return int(struct.unpack_from("=Q", info, _CHANGE_OFFSET)[0])
