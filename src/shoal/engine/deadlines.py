@@ -33,7 +33,7 @@ class KeeperDeadlines:
         A brief pause has a deadline of its own, so that its end doesn't cancel that of a backup's pause.
         """
         file, text = thaw_command(self._host(), self._cgroup_of(container_id))
-        thaw = None if at_seconds is None else {"at": at_seconds, "file": str(file), "text": text}
+        thaw = None if at_seconds is None else {"at": at_seconds, "file": str(file), "text": text, "is_brief": is_brief}
         await self._request(f"{container_id}/brief" if is_brief else container_id, thaw=thaw)
 
     def is_frozen(self, container_id: str) -> bool:

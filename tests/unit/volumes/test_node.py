@@ -96,6 +96,15 @@ def test_the_next_keeper_enforces_the_deadlines(tmp_path: Path, monkeypatch: pyt
     assert seen == [("1", []), ("0", []), ("0", [signal.SIGKILL])]
 
 
+def test_the_next_keeper_ends_a_brief_pause_at_once(tmp_path: Path) -> None:
+    (freezer := tmp_path / "freezer").write_text("1")
+    thaw = {"at": float(1 << 40), "file": str(freezer), "text": "0", "is_brief": True}
+    deadlines.Deadlines(str(tmp_path / "saved"), str(tmp_path)).set({"id": "c/brief", "thaw": thaw}, client=3)
+    assert freezer.read_text() == "1"
+    deadlines.Deadlines(str(tmp_path / "saved"), str(tmp_path))
+    assert freezer.read_text() == "0"
+
+
 def test_the_progress_bar() -> None:
     assert bar(500, 1000) == f"[{'=' * 15}>{' ' * 14}] 500B/1kB"
     assert bar(1100, 1000) == f"[{'=' * 30}] 1kB/1kB"

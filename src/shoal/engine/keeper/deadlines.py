@@ -33,6 +33,9 @@ class Deadlines:
         # each has the time, and the file and the text that thaw
         self._thaws: dict[str, dict[str, Any]] = saved.get("thaws", {})
         self._pausers: dict[str, int] = {}
+        # an engine that starts now would take a frozen container for one that a user has paused
+        for container_id in [each for each, thaw in self._thaws.items() if thaw.get("is_brief")]:
+            self._thaw(container_id)
 
     def set(self, message: Mapping[str, Any], client: int) -> None:
         """Take an engine's request. A lease never gets shorter; a thaw without a time is cancelled."""
