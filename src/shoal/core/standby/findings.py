@@ -24,7 +24,7 @@ from shoal.model.findings import causes
 from shoal.model.objects import Node, node_name
 from shoal.model.status.finding import Finding
 from shoal.model.status.remedies import RemedyStep
-from shoal.model.volumes.standby import NODE_POOLS, POOL_LEASES, STANDBYS, Standby
+from shoal.model.volumes.standby import NODE_POOLS, POOL_LEASES, STANDBYS, NodePool, Standby
 
 _AWAIT_STANDBY = RemedyStep("bring that node back; after a minute, any other one takes its place")
 _MAKE_RUNNABLE = RemedyStep("let a second node run these services: give it what they lack, or relax their constraints")
@@ -66,6 +66,8 @@ def standby_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
         if not is_standby_on(view):
             for source, error in pool.move_errors.items():
                 yield causes.STILL_POOLED.about(source, node=node_name(node, node_id), node_id=node_id, why=error)
+        else:
+            yield from _subvolume_findings(node, pool)
         yield from _lease_findings(view, node)
     if not is_standby_on(view):
         return
@@ -154,6 +156,14 @@ def _uncopied_findings(view: SwarmView) -> Iterator[Finding]:
         what = f"{source_text(item.name)} on node {node_name(view.node(item.node_id), item.node_id)}"
         key, services = f"{item.node_id}/{item.name}", (item.service.spec.name,)
         yield causes.NO_STANDBY.about(item.name, services=services, what=what, why=why, key=key, advice=_advice(item))
+
+
+def _subvolume_findings(node: Node, pool: NodePool) -> Iterator[Finding]:
+    for source in pool.with_subvolumes:
+        what = f"a part of {source_text(source)} on node {node_name(node, node.id)}"
+        why = "a task has made a subvolume of btrfs there, which snapshots leave out"
+        advice = [RemedyStep("let that program use plain directories")]
+        yield causes.NO_STANDBY.about(source, what=what, why=why, key=f"{node.id}/{source}/subvolume", advice=advice)
 
 
 def _lease_findings(view: SwarmView, node: Node) -> Iterator[Finding]:

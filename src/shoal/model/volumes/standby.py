@@ -62,12 +62,14 @@ class NodePool(Struct):
         stacks: by volume or folder in the pool, the stack with whose data it is copied.
         error: why the pool can't be used.
         move_errors: by volume or folder, why it couldn't enter or leave the pool.
+        with_subvolumes: the volumes and folders in which a task has made a subvolume, which snapshots leave out.
     """
 
     stacks: dict[str, str] = {}
     error: str = ""
     is_short_of_space: bool = False
     move_errors: dict[str, str] = {}
+    with_subvolumes: tuple[str, ...] = ()
 
 
 class Standby(Struct):
