@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -35,9 +36,11 @@ from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.daemon.swarm.subnet_claims import SubnetClaims
 from shoal.engine.engine import RuncEngine
 from shoal.engine.images.registry.hosts import TransferLimits
+from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.runtime.apparmor import with_apparmor
 from shoal.engine.runtime.host import Host, read_host
 from shoal.engine.runtime.root.resolv_conf import HOST_FILE
+from shoal.engine.volumes.pool.making_way import make_way
 from shoal.lib.clock import SystemClock
 from shoal.lib.files import write_atomically
 from shoal.lib.ids import Ids
@@ -93,6 +96,7 @@ class SwarmNode:
             will_restart=will_restart,
         )
         self._set_registries(settings)
+        self._engine.local_images.make_way = partial(make_way, PoolPlaces(settings.data_root))
         self._disk = DiskWatch(
             settings.data_root, settings.images, settings.exec_root, self._engine.list, self._make_room
         )

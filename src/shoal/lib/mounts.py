@@ -27,20 +27,27 @@ def mount_roots(mountinfo: str, filesystem: str) -> dict[Path, str]:
     return {Path(_place(line)): line.split(" ")[3] for line in lines}
 
 
-def source_of_mount(place: str, mountinfo: str) -> str:
-    """Return the device that is mounted at a place, empty if none is."""
-    sources = [
-        line.partition(" - ")[2].split(" ")[1] for line in mountinfo.split("\n") if line and _place(line) == place
-    ]
-    return sources[-1] if sources else ""
+def is_mounted_after(path: Path, other: Path, mountinfo: str) -> bool:
+    """Whether the filesystem that has a path has a later mount than all of the other's. Neither path has links."""
+    devices = [_device(line) for line in mountinfo.split("\n") if line]
+    latest = {device: position for position, device in enumerate(devices)}
+    first, second = (latest.get(_device(_mount_of(each, mountinfo)), 0) for each in (path, other))
+    return first > second
 
 
 def filesystem_of(path: Path, mountinfo: str) -> str:
     """Return the type of the filesystem that has a path without links, empty if it isn't listed."""
+    return _mount_of(path, mountinfo).partition(" - ")[2].partition(" ")[0]
+
+
+def _mount_of(path: Path, mountinfo: str) -> str:
     above = [line for line in mountinfo.split("\n") if line and path.is_relative_to(_place(line))]
     # of mounts in the same place, the last one covers the others
-    deepest = max(reversed(above), key=lambda line: len(_place(line)), default="")
-    return deepest.partition(" - ")[2].partition(" ")[0]
+    return max(reversed(above), key=lambda line: len(_place(line)), default="")
+
+
+def _device(line: str) -> str:
+    return line.split(" ")[2] if line else ""
 
 
 def _place(line: str) -> str:

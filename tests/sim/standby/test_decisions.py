@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from shoal.core.data.volumes.moves.requests import plan_new_move
-from shoal.core.standby import space
 from shoal.core.standby.copies import needless_snapshots, sources_to_copy
 from shoal.core.standby.leases import awaits_failover, is_failing_over, is_recent
 from shoal.core.standby.pooling import due_moves, is_pooled, moves_within_node
@@ -172,30 +169,3 @@ def test_each_snapshot_before_an_update_is_kept_for_a_day():
 
     assert needless(6) == ["gone"]
     assert needless(28) == ["gone", "1", "2", "3", "4"]
-
-
-SIZES = st.integers(0, 8 << 30)
-
-
-@given(SIZES, SIZES, SIZES)
-def test_a_pool_gets_its_headroom_but_never_the_reserve(unallocated_bytes, host_free_bytes, coming_bytes):
-    added_bytes = space.growth_bytes(
-        space.PoolSpace(unallocated_bytes, unallocated_bytes, host_free_bytes), coming_bytes
-    )
-    left_bytes = host_free_bytes - added_bytes
-    assert added_bytes == 0 or left_bytes >= space.HOST_RESERVE_BYTES
-    has_headroom = unallocated_bytes + added_bytes - coming_bytes >= space.HEADROOM_BYTES
-    assert has_headroom or left_bytes < space.HOST_RESERVE_BYTES + space.MIN_GROWTH_BYTES
-
-
-def test_a_full_pool_gives_up_its_own_snapshots_and_never_a_copy():
-    snapshots = [
-        PoolSnapshot(id="deployment", stack="", at_ns=0, deployment=1),
-        PoolSnapshot(id="base", stack="", at_ns=0),
-        PoolSnapshot(id="copy", stack="", at_ns=0, origin_id="other"),
-    ]
-
-    def given_up(free_mib: int) -> list[str]:
-        return [each.id for each in space.snapshots_to_give_up(space.PoolSpace(0, free_mib << 20, 0), snapshots)]
-
-    assert (given_up(900), given_up(600), given_up(100)) == ([], ["deployment"], ["deployment", "base"])

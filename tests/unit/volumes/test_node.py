@@ -114,7 +114,7 @@ def test_the_progress_bar() -> None:
 @on_uvloop
 async def test_a_copy_is_given_up_when_others_fill_the_disk(tmp_path, monkeypatch):
     places, free_bytes = StagedCopies(tmp_path / ".copies", None), [0, 1 << 30, 1 << 30]
-    monkeypatch.setattr(places.staging_area, "free_bytes", free_bytes.pop)
+    monkeypatch.setattr(places.staging_area, "writable_bytes", free_bytes.pop)
     with pytest.raises(Conflict, match="the copy was given up"):
         async with places.reserving(1, ""):
             await asyncio.Event().wait()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
 
 import structlog
@@ -23,12 +23,18 @@ from shoal.core.services.data_sources import has_one_slot
 from shoal.core.services.defaults import is_replicated
 from shoal.core.settings.service import ONE_OFF
 from shoal.core.standby.pooling import is_pooled, pooled_sources
+from shoal.core.standby.space import growth_bytes, room_to_leave_bytes
 from shoal.engine.engine import RuncEngine
 from shoal.engine.pool_places import LIVE
 from shoal.engine.volumes.pool.pool_file import PoolFile, run
-from shoal.errors import InvalidArgument, ShoalError
+from shoal.engine.volumes.pool.snapshots import PoolSnapshots
+from shoal.engine.volumes.pool.usage import measure_pool, size_of_trees
+from shoal.engine.volumes.pool.watch import giving_way, watch_pool
+from shoal.engine.volumes.transfer.staging import SPARE_BYTES
+from shoal.errors import Conflict, InvalidArgument, ShoalError
+from shoal.language.texts import size_text
 from shoal.lib.disk import set_aside
-from shoal.lib.supervise import cancel_and_wait, supervise
+from shoal.lib.supervise import cancel_and_wait, log_failure, supervise
 from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.base import Done
 from shoal.model.containers.container import Container
@@ -51,18 +57,20 @@ class NodeStandby:
         self._parts = parts
         self._places = engine.volumes.pool
         self._file = PoolFile(self._places)
+        self._snapshots = PoolSnapshots(self._places)
         self._pooling = Pooling(engine, parts, staged)
         self._copies = StandbyCopies(engine, parts, staged, self._pooling)
         self._lease = NodeLease(engine, parts.clock, self._pooling, private, ask)
         self._is_wanted = True
         self._tending = asyncio.Lock()
         self._tidying: asyncio.Task[None] | None = None
+        self._watching: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
         try:
             await supervise("lease of the pool", self._lease.run)
         finally:
-            await cancel_and_wait(self._tidying)
+            await cancel_and_wait(self._tidying, self._watching)
 
     # -- for tasks and backups
 
@@ -77,6 +85,16 @@ class NodeStandby:
         if container.config.fillings:
             await self._engine.create_filled_folders(container.id)
         await self._pooling.admit(sources, stack_label(spec))
+        if sources:
+            await self._make_room_for_task()
+
+    async def _make_room_for_task(self) -> None:
+        """Some programs ask how much is free as soon as they start."""
+        try:
+            if growth_bytes(await in_own_thread(self._file.space)):
+                await in_own_thread(self._file.take_share)
+        except (ShoalError, OSError) as error:
+            _log.warning("the pool can't grow before a task starts", reason=str(error))
 
     async def bind_to_lease(self, container: Container, waiting: Callable[[], None]) -> None:
         await self._lease.bind(container, waiting)
@@ -88,10 +106,20 @@ class NodeStandby:
         stacks = await in_own_thread(self._pooling.stacks)
         if not stacks.keys() >= set(sources) or len({stacks[source] for source in sources}) != 1:
             return False
-        return not (await in_own_thread(self._file.space)).is_short
+        if set(sources).intersection(await in_own_thread(self._with_subvolumes)):
+            return False
+        return (await in_own_thread(self._file.space)).has_room_for_snapshot
 
-    def snapshot_for_backup(self, sources: Collection[str]) -> contextlib.AbstractAsyncContextManager[Sequence[Path]]:
-        return self._copies.for_backup(sources)
+    @contextlib.asynccontextmanager
+    async def snapshot_for_backup(self, sources: Collection[str]) -> AsyncIterator[Sequence[Path]]:
+        async with self._copies.for_backup(sources) as directories:
+            try:
+                async with giving_way(self._file):
+                    yield directories
+            except Conflict:
+                # the tasks can't wait for the next tidying
+                await uninterrupted(in_own_thread(self._snapshots.discard, directories[0].parent))
+                raise
 
     # -- for the leader
 
@@ -100,7 +128,8 @@ class NodeStandby:
         try:
             if isinstance(call, pool_calls.SendSnapshot):
                 self._require_pool()
-                await self._copies.send(end, receive, call)
+                async with giving_way(self._file):
+                    await self._copies.send(end, receive, call)
             else:
                 await end.send(await self._answer(end, receive, call) or Done())
         except OSError as error:
@@ -108,6 +137,8 @@ class NodeStandby:
 
     async def _answer(self, end: NodeEnd, receive: Receive, call: pool_calls.PoolCall) -> calls.DataResponse | None:
         match call:
+            case pool_calls.CheckPool(leaving=groups) if groups:
+                await in_own_thread(self._check_room_to_leave, groups)
             case pool_calls.CheckPool():
                 await in_own_thread(self._file.check_can_exist)
             case pool_calls.ReadPool():
@@ -124,6 +155,8 @@ class NodeStandby:
     async def _work_in_pool(self, end: NodeEnd, receive: Receive, call: pool_calls.PoolCall) -> None:
         match call:
             case pool_calls.MoveWithinNode():
+                if call.is_leaving and not self._is_wanted:
+                    await self._await_deleted_copies()
                 await self._pooling.move(end, receive, call)
             case pool_calls.StageInPool():
                 await self._pooling.stage(call)
@@ -139,6 +172,26 @@ class NodeStandby:
                 await self._copies.clone(call)
             case _:
                 raise InvalidArgument(f"{type(call).__name__} can't begin a request")
+
+    def _check_room_to_leave(self, groups: Sequence[Sequence[str]]) -> None:
+        """One group leaves at a time, and the pool then gives its space back."""
+        self._require_pool()
+        usage, entries = measure_pool(self._places), self._pooling.entries()
+        room_bytes = room_to_leave_bytes(self._file.space(), usage.snapshot_bytes + usage.copy_bytes)
+        for group in groups:
+            size_bytes = size_of_trees(self._places.mount / entries[source] for source in group if source in entries)
+            if size_bytes + SPARE_BYTES > room_bytes:
+                raise Conflict(
+                    f"{', '.join(group)} can't leave the pool of {socket.gethostname()}: that needs "
+                    f"{size_text(size_bytes + SPARE_BYTES)}, and {self._places.data_root} would have "
+                    f"{size_text(room_bytes)} without the standby copies: free some space there"
+                )
+
+    async def _await_deleted_copies(self) -> None:
+        """`_check_room_to_leave` has counted on their space."""
+        if self._tidying is not None:
+            await asyncio.wait({self._tidying})
+        await in_own_thread(self._snapshots.reclaim)
 
     def _require_pool(self) -> None:
         if not self._places.is_mounted:
@@ -158,6 +211,7 @@ class NodeStandby:
             try:
                 if call.is_wanted and not self._places.exists:
                     await uninterrupted(in_own_thread(self._file.create))
+                    await self._watch_new_pool()
                 elif not self._places.is_mounted:
                     await uninterrupted(in_own_thread(self._file.open))
             except (ShoalError, OSError) as error:
@@ -167,6 +221,12 @@ class NodeStandby:
             if self._places.exists and (self._tidying is None or self._tidying.done()):
                 self._tidying = asyncio.create_task(self._tidy(call), name="tidying the pool")
             return await in_own_thread(self._report)
+
+    async def _watch_new_pool(self) -> None:
+        """The daemon's own watch only finds it after seconds, and takes over when this one ends."""
+        await cancel_and_wait(self._watching)
+        self._watching = asyncio.create_task(watch_pool(self._places), name="watch of the pool")
+        self._watching.add_done_callback(log_failure)
 
     async def _tidy(self, call: pool_calls.TendPool) -> None:
         try:
@@ -192,10 +252,19 @@ class NodeStandby:
             run("sync", "--file-system", kept)
         self._file.remove()
 
+    def _with_subvolumes(self) -> tuple[str, ...]:
+        found = self._snapshots.entries_with_subvolumes()
+        entries = self._pooling.entries() if found else {}
+        return tuple(sorted(source for source, entry in entries.items() if entry in found))
+
     def _report(self) -> pool_calls.PoolFound:
         has_lease = bool(self._lease.terms.duration_ns)
         if not self._places.exists:
             return pool_calls.PoolFound(has_lease=has_lease)
         self._require_pool()
-        pool = NodePool(stacks=self._pooling.stacks(), is_short_of_space=self._file.space().is_short)
+        pool = NodePool(
+            stacks=self._pooling.stacks(),
+            is_short_of_space=self._file.space().is_short,
+            with_subvolumes=self._with_subvolumes(),
+        )
         return pool_calls.PoolFound(pool=pool, snapshots=self._copies.list(), has_lease=has_lease)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import structlog
 
+from shoal.engine.volumes.pool.making_way import make_way
 from shoal.engine.volumes.transfer.staging import SPARE_BYTES, StagingArea
 from shoal.errors import Conflict
 from shoal.language.texts import size_text
@@ -76,10 +77,11 @@ class StagedCopies:
     @contextlib.asynccontextmanager
     async def sparing_disk(self, otherwise: str) -> AsyncIterator[None]:
         """Interrupt a copy with Conflict before it fills the disk: its source may grow, and services write too."""
+        await make_way(self.staging_area.pool)
         limit = asyncio.timeout(None)
 
         async def watch() -> None:
-            while self.staging_area.free_bytes() >= LAST_BYTES:  # noqa: ASYNC110 - no event tells it
+            while self.staging_area.writable_bytes() >= LAST_BYTES:  # noqa: ASYNC110 - no event tells it
                 await asyncio.sleep(WATCH_SECONDS)
             limit.reschedule(0)
 

@@ -57,11 +57,14 @@ async def plan_switch(request: web.Request) -> web.Response:
     is_leaving = flag(request, "off")
     if is_leaving:
         check_turning_off(view)
-    else:
-        ready = (node for node in view.nodes() if node.status.state == NodeState.READY)
-        await gather(*(request_of_node(work, node.id, CheckPool()) for node in ready))
-    moves = (move for node in view.nodes() for move in moves_within_node(view, node.id, is_leaving=is_leaving))
-    return json_response({"Restarts": [list(move.services) for move in moves if move.services]})
+    moves = {node.id: moves_within_node(view, node.id, is_leaving=is_leaving) for node in view.nodes()}
+    checks = {node.id: CheckPool() for node in view.nodes() if node.status.state == NodeState.READY}
+    if is_leaving:
+        groups = {node_id: tuple(tuple(move.stacks) for move in moves[node_id]) for node_id in checks}
+        checks = {node_id: CheckPool(leaving=leaving) for node_id, leaving in groups.items() if leaving}
+    await gather(*(request_of_node(work, node_id, check) for node_id, check in checks.items()))
+    restarts = [list(move.services) for of_node in moves.values() for move in of_node if move.services]
+    return json_response({"Restarts": restarts})
 
 
 async def fail_over(request: web.Request) -> web.Response:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from aiohttp import web
@@ -23,11 +24,13 @@ from shoal.api.views.image import image_summary_view
 from shoal.api.views.info import info_of_version, info_view, version_view
 from shoal.api.views.volume import volume_usage_view
 from shoal.core.pruning.protected import image_spaces
+from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.protocol import RegistryCredentials
 from shoal.engine.runtime.cdi import device_names
 from shoal.errors import InvalidArgument
 from shoal.language.image_reference import DEFAULT_REGISTRY
 from shoal.lib.json_types import Json
+from shoal.lib.threads import in_own_thread
 from shoal.model.base import replace
 from shoal.model.containers.container import RunStatus
 from shoal.model.containers.requests import LoginRequest
@@ -154,6 +157,8 @@ async def disk_usage(request: web.Request) -> web.Response:
             volume_usage_view(replace(usage, containers=usage.containers or int(usage.volume.name in kept)))
             for usage in measured
         ]
+        if (pool := PoolPlaces(Path(context.report.host().data_root))).is_mounted:
+            view["Pool"] = await _pool_usage(pool)
     if "build-cache" in kinds:
         view["BuildCache"] = [cache_view(record) for record in await context.builder.cache()]
     if api_version(request) < USAGE_BY_KIND_SINCE:
@@ -161,6 +166,19 @@ async def disk_usage(request: web.Request) -> web.Response:
     verbose = flag(request, "verbose")
     by_kind = usage_by_kind(view, layers_bytes, verbose)
     return json_response(view | by_kind)
+
+
+async def _pool_usage(pool: PoolPlaces) -> Json:
+    from shoal.engine.volumes.pool.usage import measure_pool
+
+    usage = await in_own_thread(measure_pool, pool)
+    return {
+        "Size": usage.size_bytes,
+        "Unused": usage.unused_bytes,
+        "Data": {"Count": usage.data_count, "Size": usage.data_bytes},
+        "Snapshots": {"Count": usage.snapshot_count, "Size": usage.snapshot_bytes},
+        "Copies": {"Count": usage.copy_count, "Size": usage.copy_bytes},
+    }
 
 
 async def _image_usage(context: ApiContext) -> tuple[int, list[Json]]:

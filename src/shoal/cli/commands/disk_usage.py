@@ -44,6 +44,17 @@ def usages(found: ReadOnlyJson) -> list[Usage]:
         Usage("Containers", len(containers), len(containers) - len(stopped), _written(containers), _written(stopped)),
         Usage("Local Volumes", len(volumes), len(volumes) - len(idle), _held(volumes), _held(idle)),
         Usage("Build Cache", len(cache), len(cache) - len(unused), _cached(cache), _cached(unused)),
+        *_pool_usages(found.get("Pool")),
+    ]
+
+
+def _pool_usages(pool: ReadOnlyJson | None) -> list[Usage]:
+    if not pool:
+        return []
+    parts = {"data": pool["Data"], "snapshots": pool["Snapshots"], "others' copies": pool["Copies"]}
+    return [
+        Usage("Pool", 1, 1, pool["Size"], pool["Unused"]),
+        *(Usage(f"Pool: {name}", part["Count"], part["Count"], part["Size"], 0) for name, part in parts.items()),
     ]
 
 

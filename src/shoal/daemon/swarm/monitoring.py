@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import shutil
 from collections.abc import AsyncIterator, Collection
 from pathlib import Path
 
@@ -30,6 +31,7 @@ from shoal.engine.images.registry.tag_lookup import TagLookup
 from shoal.engine.images.store import LacksSpace
 from shoal.engine.images.task_images import TaskImages
 from shoal.engine.images.transfers import checking_size
+from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.protocol import PullProgress, RegistryCredentials
 from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
@@ -163,6 +165,9 @@ class NodeMonitoring:
         def measure(root: Path) -> dict[str, int]:
             found = {f"files and logs of {name}": size for name, size in largest_users(root / "containers", containers)}
             folders = {"volumes": root / "volumes", "build cache": root / "buildkit"}
+            if (pool := PoolPlaces(root)).is_mounted:
+                usage = shutil.disk_usage(pool.mount)
+                found["a pool of data, snapshots and standby copies"] = usage.total - usage.free
             return found | {name: size_of_tree(folder) for name, folder in folders.items() if folder.exists()}
 
         return await asyncio.to_thread(measure, self._data_root)

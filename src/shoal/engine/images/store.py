@@ -7,7 +7,7 @@ import contextlib
 import fcntl
 import os
 import sqlite3
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TypeVar
@@ -37,6 +37,8 @@ class ImageStore:
     def __init__(self, root: Path) -> None:
         self.content = Content(root)
         self._writing = asyncio.Lock()
+        # awaited before layers are written
+        self.make_way: Callable[[], Awaitable[None]] | None = None
 
     def _find_name(self, reference: str) -> str | None:
         if reference.startswith("sha256:"):
@@ -103,6 +105,8 @@ class ImageStore:
     @asynccontextmanager
     async def _whole_or_nothing(self) -> AsyncIterator[None]:
         """Clean up after a failure, and report a full disk as such. Raises ShoalError."""
+        if self.make_way is not None:
+            await self.make_way()
         try:
             yield
         except BaseException as error:

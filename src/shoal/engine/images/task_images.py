@@ -6,10 +6,12 @@ import asyncio
 import contextlib
 import os
 from collections.abc import Collection, Iterable
+from pathlib import Path
 
 from shoal.core.pruning.images import DiskUse, FetchedImage
 from shoal.engine.images.disk_parts import measure_parts
 from shoal.engine.images.images import LocalImages
+from shoal.engine.pool_room import spare_in_pools
 from shoal.errors import Conflict, NotFound
 from shoal.language.image_reference import parse_reference
 
@@ -93,11 +95,10 @@ class TaskImages:
 
 
 def disk_use_of(place: str) -> DiskUse:
-    """Return how full a filesystem is, as `df` counts: what is reserved for root isn't free."""
-    found = os.statvfs(place)
-    used = found.f_blocks - found.f_bfree
+    """Return how full a filesystem is, as `df` counts: what is reserved for root isn't free. A pool's room is."""
+    found, spare_bytes = os.statvfs(place), spare_in_pools(Path(place))
+    used_bytes = (found.f_blocks - found.f_bfree) * found.f_frsize - spare_bytes
+    free_bytes = found.f_bavail * found.f_frsize + spare_bytes
     # btrfs has no fixed number of inodes, and reports 0
     inodes_percent = 100 * (1 - found.f_ffree / found.f_files) if found.f_files else 0.0
-    return DiskUse(
-        used_bytes=used * found.f_frsize, free_bytes=found.f_bavail * found.f_frsize, inodes_percent=inodes_percent
-    )
+    return DiskUse(used_bytes=used_bytes, free_bytes=free_bytes, inodes_percent=inodes_percent)

@@ -236,7 +236,7 @@ FAILING_POOL = Cause("failing-pool", kinds.STANDBY, "node {name} can't use its p
     steps=(RemedyStep("remove the cause; the node keeps trying"),),
     over="the pool of node {name} no longer fails", key="{id}/pool", may_pass=True)
 FULL_POOL = Cause("full-pool", kinds.STANDBY, "the pool of node {name} is nearly full, and has no room to grow",
-    meaning="A pool has less than 512 MB left. It neither sends nor takes standby copies.",
+    meaning="A pool and its disk have less than 768 MB left. It neither sends nor takes standby copies.",
     steps=(RemedyStep("on that node, see", "shoal system df"),
            RemedyStep("remove what isn't needed, or enlarge the disk")),
     over="the pool of node {name} has space again", key="{id}/space")

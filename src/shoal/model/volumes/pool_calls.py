@@ -31,7 +31,12 @@ class PromiseAge(Struct, tag="promise-age"):
 
 
 class CheckPool(Struct, Call[Done], tag="check-pool"):
-    """Checks that the node has a pool, or could make one."""
+    """Checks that the node has a pool, or could make one.
+
+    `leaving`: groups of volumes and folders. If there are any, it checks that each has room to leave the pool.
+    """
+
+    leaving: tuple[tuple[str, ...], ...] = ()
 
 
 class ReadPool(Struct, Call[PoolFound], tag="read-pool"):

@@ -6,5 +6,6 @@ DATA/pool/lease.json                    the terms of the pool's lease, if it has
 mount/live/STACK/                       a subvolume, so that one snapshot has all of a stack's data
 mount/live/STACK/ENTRY/_data            a volume or folder, bind-mounted at its usual place
 mount/snapshots/ORIGIN-STACK/ID/        this node's snapshots, and the standby copies of other nodes
+mount/last/                             empty, and mounted on itself: see `freeze_order.py`
 mount/records/ID.json                   says that a snapshot is complete, and what it has
 """

@@ -17,6 +17,7 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from shoal.engine.pool_places import DATA, LIVE, PoolPlaces
+from shoal.engine.volumes.pool.btrfs import directories_with_subvolumes
 from shoal.engine.volumes.pool.pool_file import run
 from shoal.engine.volumes.transfer.changes import flush
 from shoal.engine.volumes.transfer.programs import started
@@ -32,6 +33,7 @@ _GET_SUBVOLUME_INFO, _INFO_BYTES, _CHANGE_OFFSET = 0x81F8943C, 504, 344
 _CREATE_SNAPSHOT, _SNAPSHOT_ARGUMENTS, _READ_ONLY = 0x50009417, struct.Struct("=q8xQ32x4040s"), 2
 MAX_FLUSHES, QUICK_FLUSH_SECONDS = 3, 0.05
 _STACK_PREFIX = "stack-"
+MAX_RECLAIM_SECONDS, RECLAIM_PAUSE_SECONDS = 20.0, 0.05
 
 
 def stack_of(entry: str) -> str:
@@ -102,6 +104,31 @@ class PoolSnapshots:
         if self.path_of(snapshot).exists():
             run("btrfs", "subvolume", "delete", self.path_of(snapshot))
 
+    def discard(self, path: Path) -> None:
+        """Remove a snapshot that has no record, and free its space."""
+        run("btrfs", "subvolume", "delete", path)
+        self.reclaim()
+
+    def reclaim(self) -> None:
+        """Have btrfs free the space of the removed snapshots now, and wait for that for a while."""
+        deadline_seconds = time.monotonic() + MAX_RECLAIM_SECONDS
+        while time.monotonic() < deadline_seconds:
+            are_gone = not run("btrfs", "subvolume", "list", "-d", self._mount)
+            # this wakes the kernel's cleaner, and commits what that has freed
+            run("btrfs", "filesystem", "sync", self._mount)
+            if are_gone:
+                return
+            time.sleep(RECLAIM_PAUSE_SECONDS)
+
+    def entries_with_subvolumes(self) -> set[str]:
+        """Return the entries in which a task has made a subvolume. A snapshot has an empty directory in its place."""
+        return {
+            f"{LIVE}/{live.name}/{directory.parts[0]}"
+            for live in (self._mount / LIVE).iterdir()
+            for directory in directories_with_subvolumes(live)
+            if directory.parts
+        }
+
     def remove_unlisted(self, is_in_use: Callable[[str], bool]) -> None:
         """Remove what an interrupted copy or backup has left."""
         for path in sorted(self._mount.glob("snapshots/*/*")):
@@ -116,8 +143,9 @@ class PoolSnapshots:
     async def receive(self, snapshot: PoolSnapshot, carry: Carry) -> None:
         directory = self.path_of(snapshot).parent
         await asyncio.to_thread(_ensure_subvolume, directory)
-        # btrfs trusts its stream, which must not reach the copies of other nodes or stacks
-        await self._carried(["receive", "-e", "--chroot", str(directory)], carry)
+        # btrfs trusts its stream, which must not reach the copies of other nodes or stacks. Without `-m`, it would look
+        # up parents and the sources of clones from the pool's root, which it opens before the chroot.
+        await self._carried(["receive", "-e", "--chroot", "-m", str(directory), str(directory)], carry)
 
     async def _carried(self, words: Collection[str], carry: Carry) -> None:
         ours, theirs = socket.socketpair()

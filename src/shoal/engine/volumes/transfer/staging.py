@@ -22,6 +22,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from shoal.engine.pool_places import PoolPlaces
+from shoal.engine.pool_room import spare_in_pools
 from shoal.errors import Conflict
 from shoal.language.texts import size_text
 from shoal.lib.disk.trees import remove_tree
@@ -125,6 +126,10 @@ class StagingArea:
         remove_tree(directory)
 
     def free_bytes(self) -> int:
+        """Return what a copy can get, since a pool shrinks while that arrives."""
+        return self.writable_bytes() + spare_in_pools(self.root.parent)
+
+    def writable_bytes(self) -> int:
         return shutil.disk_usage(self.root.parent).free
 
     def check_space(self, size_bytes: int, otherwise: str = "") -> None:
