@@ -29,7 +29,7 @@ BARE_PACKAGES = (
 # what apt can install there, although the machine has no way out
 OFFERED_PACKAGES = (
     "runc nftables tini ca-certificates haproxy iptables restic rsync wireguard-tools busybox-static curl uidmap git "
-    "python3 python3-venv btrfs-progs"
+    "python3 python3-venv btrfs-progs qemu-guest-agent"
 )
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 BOOT_PACKAGES = ("debootstrap", "mke2fs", "ssh", "ssh-keygen")
