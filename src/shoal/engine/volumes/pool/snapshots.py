@@ -17,7 +17,7 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from shoal.engine.pool_places import DATA, LIVE, PoolPlaces
-from shoal.engine.volumes.pool.btrfs import directories_with_subvolumes
+from shoal.engine.volumes.pool.btrfs import ask, directories_with_subvolumes
 from shoal.engine.volumes.pool.pool_file import run
 from shoal.engine.volumes.transfer.changes import flush
 from shoal.engine.volumes.transfer.programs import started
@@ -191,9 +191,9 @@ def _opened(directory: Path) -> Iterator[int]:
 
 def _create_snapshot(subvolume: Path, path: Path, is_writable: bool) -> None:
     """The start of the program `btrfs` would prolong the writers' pause."""
-    with _opened(subvolume) as source, _opened(path.parent) as directory:
+    with _opened(subvolume) as source:
         arguments = _SNAPSHOT_ARGUMENTS.pack(source, 0 if is_writable else _READ_ONLY, os.fsencode(path.name))
-        fcntl.ioctl(directory, _CREATE_SNAPSHOT, bytearray(arguments))
+        ask(path.parent, _CREATE_SNAPSHOT, bytearray(arguments))
 
 
 def _last_change(subvolume: Path) -> int:
