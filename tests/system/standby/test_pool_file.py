@@ -50,6 +50,7 @@ class Pool:
 
     def keep_snapshot(self, name: str, number: int = 0) -> PoolSnapshot:
         snapshot = PoolSnapshot(id=name, stack="shop", at_ns=number, deployment=number)
+        self.snapshots.prepare(snapshot)
         self.snapshots.take(snapshot)
         self.snapshots.keep(snapshot)
         return snapshot
