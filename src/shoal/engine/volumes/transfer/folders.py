@@ -16,7 +16,7 @@ from itertools import count
 from pathlib import Path
 
 from shoal.core.containers.volume import check_volume
-from shoal.engine.pool_places import foreign_mounts_below, pooled_mounts
+from shoal.engine.pool_places import foreign_mounts_below, pooled_mounts, stub_entry
 from shoal.engine.volumes.transfer.changes import flush, usage_of
 from shoal.engine.volumes.transfer.staging import SPARE_BYTES, StagingArea
 from shoal.errors import Conflict
@@ -153,3 +153,7 @@ def _relocate(directory: Path, place: Path) -> None:
             remove_tree(place)
             raise Conflict(done.stderr.decode(errors="replace").partition("\n")[0]) from None
         flush(place.parent)
+        if stub_entry(directory):
+            # a stub owns its data, which would be deleted with what is left of the copy
+            remove_tree(directory)
+            sync_directory(directory.parent)
