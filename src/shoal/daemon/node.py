@@ -93,9 +93,8 @@ class SwarmNode:
             will_restart=will_restart,
         )
         self._set_registries(settings)
-        self._disk = DiskWatch(
-            settings.data_root, settings.images, settings.exec_root, self._engine.list, self._make_room
-        )
+        roots = (settings.data_root, settings.images, settings.exec_root)
+        self._disk = DiskWatch(*roots, self._engine.list, self._make_room, self._engine.volumes.pool)
         self._watching: list[asyncio.Task[None]] = []
         self._make_networks(settings, daemon_id)
         self._builder = Builder(

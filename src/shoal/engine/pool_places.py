@@ -11,7 +11,7 @@ import contextlib
 import hashlib
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from pathlib import Path
 
@@ -63,7 +63,10 @@ def foreign_mounts_below(directory: Path) -> list[Path]:
 
 
 class PoolPlaces:
-    """All methods raise OSError. They do nothing for a directory that isn't in the pool."""
+    """All methods raise OSError. They do nothing for a directory that isn't in the pool.
+
+    `on_attach` is called whenever data has been mounted at a place.
+    """
 
     def __init__(self, data_root: Path) -> None:
         self.data_root = data_root
@@ -71,6 +74,7 @@ class PoolPlaces:
         self.image = self.root / "pool.img"
         self.mount = self.root / "mount"
         self._folders = self.root / "folders"
+        self.on_attach: Callable[[], None] = lambda: None
 
     @property
     def exists(self) -> bool:
@@ -98,6 +102,12 @@ class PoolPlaces:
         entry = stub_entry(place)
         if entry and (self.mount / entry / DATA).is_dir():
             syscalls.mount(str(self.mount / entry / DATA), place, "", syscalls.MS_BIND, "")
+            self.on_attach()
+
+    def behind(self, place: Path) -> Path:
+        """Return the directory with a place's files, by a path that lets them be renamed to and from its siblings."""
+        entry = self.entry_at(place) if self.exists else ""
+        return self.mount / entry / DATA if entry else place
 
     def require(self, place: Path) -> None:
         """Raise Conflict if a container would find a stub instead of the data."""

@@ -25,6 +25,7 @@ from shoal.engine.memory_watch import MemoryWatch
 from shoal.engine.pressure.watch import PressureWatch
 from shoal.engine.records import FailedStart
 from shoal.engine.runtime.root import rootfs
+from shoal.engine.runtime.root.pool_mounts import show_pool
 from shoal.engine.runtime.root.rootfs import ContainerLayout
 from shoal.engine.runtime.root.running import leave_to_container
 from shoal.engine.runtime.start_errors import start_error_code, start_error_text
@@ -76,6 +77,8 @@ class ContainerRuns:
         self._probes = probes
         self._health = health
         self._pressure = pressure
+        # called in threads, while the event loop may change the containers
+        volumes.pool.on_attach = lambda: self._show_pool([each.container for each in live.by_id.copy().values()])
 
     def on_event(self, event: dict[str, Any]) -> None:
         """Handle an event of the keeper: an exit, or the outcome of a start that an earlier daemon requested."""
@@ -106,6 +109,8 @@ class ContainerRuns:
         """Prepare for the rest of a run, which has just begun unless an earlier daemon started it."""
         self._emit_start(live)
         self._leave_root(live)
+        # data may have entered the pool during the start, or under an earlier daemon
+        self._work.submit(lambda: self._show_pool([live.container]))
         self._pressure.note_start(live.container, is_new)
         if live.container.config.memory_bytes and live.memory_watch is None:
             # it may have ended already
@@ -115,6 +120,10 @@ class ContainerRuns:
                     lambda: self._events.emit(live.container, "oom"),
                     is_new,
                 )
+
+    def _show_pool(self, containers: list[Container]) -> None:
+        running = [each for each in containers if each.state.status == RunStatus.RUNNING]
+        show_pool(self._volumes.pool, running, self._volumes.has_options)
 
     def _leave_root(self, live: ContainerEntry) -> None:
         """Unmount the root filesystem on the host, unless the runtime is still at work.

@@ -5,13 +5,39 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
+from typing import NamedTuple
 
 _OCTAL = re.compile(r"\\([0-7]{3})")
 
 
-def read_mountinfo() -> str:
-    """Return the mounts of this process's namespace, as described in proc_pid_mountinfo(5)."""
-    return os.fsdecode(Path("/proc/self/mountinfo").read_bytes())
+class MountEntry(NamedTuple):
+    """`root`: the directory of its filesystem that it shows at `place`."""
+
+    id: str
+    parent_id: str
+    device: str
+    root: str
+    place: str
+    is_read_only: bool
+
+
+def read_mountinfo(pid: int | None = None) -> str:
+    """Return the mounts of this process's namespace, or of another's, as described in proc_pid_mountinfo(5)."""
+    return os.fsdecode(Path(f"/proc/{pid or 'self'}/mountinfo").read_bytes())
+
+
+def parse_mountinfo(mountinfo: str) -> list[MountEntry]:
+    entries = []
+    for line in filter(None, mountinfo.split("\n")):
+        id_, parent_id, device, root, place, options = line.split(" ")[:6]
+        entries.append(MountEntry(id_, parent_id, device, _plain(root), _plain(place), "ro" in options.split(",")))
+    return entries
+
+
+def mount_id_of(descriptor: int) -> str:
+    """Return the id of the mount in which a file was opened."""
+    details = Path(f"/proc/self/fdinfo/{descriptor}").read_text()
+    return details.partition("mnt_id:")[2].split()[0]
 
 
 def mounts_below(root: Path, mountinfo: str, filesystem: str = "") -> list[Path]:
@@ -44,4 +70,8 @@ def filesystem_of(path: Path, mountinfo: str) -> str:
 
 
 def _place(line: str) -> str:
-    return _OCTAL.sub(lambda found: chr(int(found[1], 8)), line.split(" ")[4])
+    return _plain(line.split(" ")[4])
+
+
+def _plain(path: str) -> str:
+    return _OCTAL.sub(lambda found: chr(int(found[1], 8)), path)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from shoal.core.data.backups.paths import node_for_path, path_in_volume
+from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.volumes.transfer.merging import Merge
 from shoal.engine.volumes.transfer.staging import StagingArea
 from shoal.errors import Conflict, InvalidArgument
@@ -93,7 +94,7 @@ def test_paths_and_nodes() -> None:
 
 
 def test_only_a_copy_that_has_moved_away_expires(tmp_path) -> None:
-    area = StagingArea(tmp_path / ".copies")
+    area = StagingArea(tmp_path / ".copies", PoolPlaces(tmp_path))
     moved, replaced, other = (
         area.place_for_old("a", 1),
         area.place_for_replaced("a", 1),

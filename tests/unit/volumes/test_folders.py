@@ -13,6 +13,7 @@ from shoal.core.data.backups.readiness import omissions_text, unsuitable_folders
 from shoal.core.data.backups.subjects import subjects
 from shoal.core.data.volumes.first_decision import labelled_home
 from shoal.core.data.volumes.moves.steps import plan_failure
+from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.volumes.transfer.folders import HostFolders
 from shoal.engine.volumes.transfer.staging import StagingArea
 from shoal.errors import Conflict, InvalidArgument
@@ -129,7 +130,10 @@ def test_the_dump_of_a_folder_keeps_the_name_of_its_service() -> None:
 
 @pytest.mark.parametrize("copies_on", [None, "/dev/shm"])
 def test_a_replaced_folder_is_kept_beside_the_new_one(tmp_path, copies_on) -> None:
-    folders, path = HostFolders(StagingArea(tmp_path / "staging_area")), tmp_path / "shop" / "uploads"
+    folders, path = (
+        HostFolders(StagingArea(tmp_path / "staging_area", PoolPlaces(tmp_path))),
+        tmp_path / "shop" / "uploads",
+    )
     with tempfile.TemporaryDirectory(dir=copies_on or tmp_path) as place:
         for move_id in ("first", "second"):
             (copy := Path(place, move_id)).mkdir()

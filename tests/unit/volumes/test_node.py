@@ -13,6 +13,7 @@ from shoal.agent.gates import StartGates
 from shoal.agent.volumes.staging import StagedCopies
 from shoal.cli.volumes.progress import bar
 from shoal.engine.keeper import deadlines
+from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.errors import Conflict
 from shoal.lib.clock import ManualClock
@@ -24,7 +25,7 @@ from tests.unit.event_loop import on_uvloop
 
 def test_old_copies_stay_for_a_day_and_unfinished_ones_until_a_restart(tmp_path: Path) -> None:
     clock = ManualClock()
-    volumes, places = LocalVolumes(tmp_path, clock), StagedCopies(tmp_path / ".copies", clock)
+    volumes, places = LocalVolumes(tmp_path, clock), StagedCopies(tmp_path / ".copies", PoolPlaces(tmp_path), clock)
     volumes.create("data", {}, {})
     (volumes.path("data") / "file").write_text("old")
     copy = places.of_move("m") / "data"
@@ -39,7 +40,7 @@ def test_old_copies_stay_for_a_day_and_unfinished_ones_until_a_restart(tmp_path:
     assert places.staging_area.unfinished()
     restarted = LocalVolumes(tmp_path, clock)
     restarted.start_up()
-    asyncio.run(StagedCopies(tmp_path / ".copies", clock).sweep())
+    asyncio.run(StagedCopies(tmp_path / ".copies", PoolPlaces(tmp_path), clock).sweep())
     assert not places.staging_area.unfinished()
     assert [each.name for each in restarted.list()] == ["data"]
     assert [(each / "file").read_text() for each in (restarted.path("data"), old / "_data")] == ["new", "old"]
@@ -113,7 +114,7 @@ def test_the_progress_bar() -> None:
 
 @on_uvloop
 async def test_a_copy_is_given_up_when_others_fill_the_disk(tmp_path, monkeypatch):
-    places, free_bytes = StagedCopies(tmp_path / ".copies", None), [0, 1 << 30, 1 << 30]
+    places, free_bytes = StagedCopies(tmp_path / ".copies", PoolPlaces(tmp_path), None), [0, 1 << 30, 1 << 30]
     monkeypatch.setattr(places.staging_area, "free_bytes", free_bytes.pop)
     with pytest.raises(Conflict, match="the copy was given up"):
         async with places.reserving(1, ""):

@@ -48,7 +48,7 @@ class Node:
         self.local.start_up()
         engine = SimpleNamespace(volumes=NodeVolumes(self.local, Mock(recorded=dict), list, Mock()), list=list)
         engine.ledgers = CarriedLedgers(self.root.parent)
-        self.places = StagedCopies(self.local.copies_root, self.clock)
+        self.places = StagedCopies(self.local.copies_root, self.local.pool, self.clock)
         parts = SimpleNamespace(
             clock=self.clock, gates=StartGates(engine, self.clock), stamps=DataStamps(engine, self.clock)
         )

@@ -36,7 +36,7 @@ class NodeMoves:
     def __init__(self, engine: RuncEngine, parts: NodeParts) -> None:
         self._engine = engine
         self._parts = parts
-        self.places = StagedCopies(engine.volumes.copies_root, parts.clock)
+        self.places = StagedCopies(engine.volumes.copies_root, engine.volumes.pool, parts.clock)
         self._folders = HostFolders(self.places.staging_area)
         self._switch = VolumeSwitch(engine, parts, self.places)
         # by volume, with the id of the copy that they fill

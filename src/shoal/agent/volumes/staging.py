@@ -10,6 +10,7 @@ from pathlib import Path
 
 import structlog
 
+from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.volumes.transfer.staging import SPARE_BYTES, StagingArea
 from shoal.errors import Conflict
 from shoal.language.texts import size_text
@@ -25,8 +26,8 @@ WATCH_SECONDS = 0.1
 class StagedCopies:
     """The directories of this daemon's moves and backups. `trial_names`: its containers on scratch data."""
 
-    def __init__(self, root: Path, clock: Clock) -> None:
-        self.staging_area = StagingArea(root)
+    def __init__(self, root: Path, pool: PoolPlaces, clock: Clock) -> None:
+        self.staging_area = StagingArea(root, pool)
         self._clock = clock
         self._of_moves: dict[str, Path] = {}
         self._of_backups: set[Path] = set()

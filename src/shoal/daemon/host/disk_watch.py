@@ -52,6 +52,7 @@ class DiskWatch:
         data_root, image_root, exec_root: the daemon's directories; other daemons may share the image root.
         containers: returns all containers.
         make_room: deletes old logs and build contexts, and more of them if the disk is nearly full.
+        pool: the engine's, whose containers have to learn what is mounted.
     """
 
     def __init__(
@@ -61,7 +62,9 @@ class DiskWatch:
         exec_root: Path,
         containers: Callable[[], Iterable[Container]],
         make_room: Callable[[], None] = lambda: None,
+        pool: PoolPlaces | None = None,
     ) -> None:
+        self._pool = pool or PoolPlaces(data_root)
         self._make_room = make_room
         self._data_root = data_root
         self._exec_root = exec_root
@@ -121,7 +124,7 @@ class DiskWatch:
         await gather(repeat(self._tidy), repeat(self._find_filesystems), repeat(self.check), repeat(self._watch_pool))
 
     async def _watch_pool(self) -> None:
-        places = PoolPlaces(self._data_root)
+        places = self._pool
         if await in_own_thread(places.image.exists):
             from shoal.engine.volumes.pool.watch import watch_pool
 

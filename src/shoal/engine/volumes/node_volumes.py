@@ -84,6 +84,7 @@ class NodeVolumes:
         self._local = local
         self.copies_root = local.copies_root
         self.pool = local.pool
+        self.has_options = local.needs_mount
         self._of_plugins = of_plugins
         self._locks = NamedLocks()
         self.mounts = VolumeMounts(local, of_plugins, self._locks)

@@ -37,12 +37,17 @@ _OPEN_TREE_CLONE = 1
 _MOVE_MOUNT = 429
 _MOVE_MOUNT_F_EMPTY_PATH = 0x04
 _MOVE_MOUNT_T_SYMLINKS = 0x10
+_MOVE_MOUNT_T_EMPTY_PATH = 0x40
+_MOUNT_SETATTR = 442  # since Linux 5.12
+_MOUNT_ATTR_RDONLY = 1
+_AT_EMPTY_PATH = 0x1000
 TMPFS_MAGIC = 0x01021994
 _PROC_MAGIC = 0x9FA0
 _SYSFS_MAGIC = 0x62656572
 _OPENAT2 = 437
 _RESOLVE_IN_ROOT = 0x10
 _RESOLVE_BENEATH = 0x08
+_RESOLVE_NO_SYMLINKS = 0x04
 _RESOLVE_NO_MAGICLINKS = 0x02
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -113,6 +118,37 @@ def _replace_socket(tree: int, target: Path, is_read_only: bool) -> None:
         mount("", target, "", MS_REMOUNT | MS_BIND | MS_RDONLY, "")
 
 
+def bind_into(pid: int, source: str, target: int, *, is_read_only: bool) -> None:
+    """Bind a directory of the host over one that was opened in the namespace of a process. Raises OSError."""
+    flags = ctypes.c_uint(_MOVE_MOUNT_F_EMPTY_PATH | _MOVE_MOUNT_T_EMPTY_PATH)
+    tree = _clone_mount(source)
+
+    def attach() -> None:
+        arguments = (ctypes.c_int(tree), b"", ctypes.c_int(target), b"", flags)
+        _check(_libc.syscall(ctypes.c_long(_MOVE_MOUNT), *arguments), source)
+
+    try:
+        _set_attributes(tree, _MountAttributes(set=_MOUNT_ATTR_RDONLY * is_read_only, propagation=MS_PRIVATE))
+        _in_mount_namespace(pid, attach)
+    finally:
+        os.close(tree)
+
+
+def make_read_only(pid: int, mount_root: int) -> None:
+    """Change a mount in the namespace of a process, and none of its peers. Raises OSError."""
+    _in_mount_namespace(pid, lambda: _set_attributes(mount_root, _MountAttributes(set=_MOUNT_ATTR_RDONLY)))
+
+
+class _MountAttributes(ctypes.Structure):
+    _fields_ = [(name, ctypes.c_uint64) for name in ("set", "clear", "propagation", "user_namespace")]
+
+
+def _set_attributes(mount_root: int, attributes: _MountAttributes) -> None:
+    place = (ctypes.c_int(mount_root), b"", ctypes.c_uint(_AT_EMPTY_PATH))
+    size = ctypes.c_size_t(ctypes.sizeof(attributes))
+    _check(_libc.syscall(ctypes.c_long(_MOUNT_SETATTR), *place, ctypes.byref(attributes), size), "mount_setattr")
+
+
 def _clone_mount(path: str) -> int:
     flags = ctypes.c_uint(_OPEN_TREE_CLONE | os.O_CLOEXEC)
     return _check(_libc.syscall(ctypes.c_long(_OPEN_TREE), ctypes.c_int(_AT_FDCWD), os.fsencode(path), flags), path)
@@ -161,6 +197,11 @@ def open_in_root(root: Path, path: str, flags: int = os.O_RDONLY) -> int:
 def open_beneath(root: Path, path: str, flags: int) -> int:
     """Open `path` below `root`. Raises OSError, with EXDEV if `..` or a symbolic link leads outside."""
     return _open(root, path, flags, _RESOLVE_BENEATH)
+
+
+def open_without_links(root: Path, path: str) -> int:
+    """Return an O_PATH descriptor of a directory below `root`. Raises OSError, with ELOOP for a link on the way."""
+    return _open(root, path, os.O_PATH | os.O_DIRECTORY, _RESOLVE_BENEATH | _RESOLVE_NO_SYMLINKS)
 
 
 def _open(root: Path, path: str, flags: int, resolution: int) -> int:

@@ -35,9 +35,9 @@ SPARE_BYTES = 256 << 20
 class StagingArea:
     """`root` is created when the first copy is."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, pool: PoolPlaces) -> None:
         self.root = root
-        self.pool = PoolPlaces(root.parent.parent)
+        self.pool = pool
 
     def new_place(self) -> Path:
         """Return an empty directory for unfinished copies."""
