@@ -156,7 +156,7 @@ class ContainerFiles:
         """Let a volume follow an owner's images if one of these has filled it, and return all of its owners."""
 
         def claim(data: Path) -> tuple[str, ...]:
-            volume = FilledVolume(data)
+            volume = FilledVolume(data, self._volumes.pool)
             for container in containers:
                 if owner not in volume.ledger.owners:
                     # an earlier image may be gone
@@ -171,7 +171,7 @@ class ContainerFiles:
         """Give the untouched directories of a claimed volume a container's files; return one that stays hidden."""
 
         def follow(data: Path) -> str:
-            volume = FilledVolume(data)
+            volume = FilledVolume(data, self._volumes.pool)
             if volume.is_up_to_date(container.image_id):
                 return ""
             tree = ImageTree(container.image_id, self._layers_of(container), mount.target)

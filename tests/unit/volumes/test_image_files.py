@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 
+from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.volumes.image_files import FilledVolume, ImageTree
 
 ONE = {"index": "1", "css/a.css": "1", "css/old.css": "1", "gone/x": "1", "becomes-folder": "1", "db/app.db": "1"}
@@ -26,7 +27,10 @@ class Site:
     def __init__(self, root, files):
         self._root, self._numbers, self.data = root, itertools.count(), root / "volume" / "_data"
         put(self.data, files)
-        FilledVolume(self.data).claim("app", self.image(files))
+        self.volume().claim("app", self.image(files))
+
+    def volume(self):
+        return FilledVolume(self.data, PoolPlaces(self.data.parent))
 
     def image(self, files):
         layer = self._root / f"layer{next(self._numbers)}"
@@ -34,7 +38,7 @@ class Site:
         return ImageTree(layer.name, (layer,), "/w")
 
     def follow(self, files, is_overlapping=False, is_in_use=False):
-        return FilledVolume(self.data).follow(self.image(files), is_overlapping=is_overlapping, is_in_use=is_in_use)
+        return self.volume().follow(self.image(files), is_overlapping=is_overlapping, is_in_use=is_in_use)
 
 
 def test_a_release_and_its_rollback_bring_their_files(tmp_path):
@@ -76,7 +80,7 @@ def test_a_restored_volume_follows_the_present_image(tmp_path, is_on_another_nod
     (tmp_path / "snapshot").rename(site.data)
     if is_on_another_node:
         (site.data.parent / "image-files.json").unlink()
-        FilledVolume(site.data).claim("app", site.image(TWO))
+        site.volume().claim("app", site.image(TWO))
     site.follow(TWO)
     assert files_in(site.data) == TWO | {"db/app.db": "commit"}
 
@@ -140,5 +144,5 @@ def test_no_link_in_the_volume_is_followed(tmp_path):
 def test_only_the_images_that_have_filled_a_volume_own_it(tmp_path):
     site = Site(tmp_path, ONE)
     for owner, files in (("worker", ONE), ("nginx", {"index": "Welcome"}), ("reader", {})):
-        FilledVolume(site.data).claim(owner, site.image(files))
-    assert FilledVolume(site.data).ledger.owners == ("app", "worker")
+        site.volume().claim(owner, site.image(files))
+    assert site.volume().ledger.owners == ("app", "worker")

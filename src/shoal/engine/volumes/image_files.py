@@ -22,6 +22,8 @@ from shoal.core.data.volumes.image_files import Files, Ledger, has_own_files, is
 from shoal.core.project_files.databases import is_database_folder
 from shoal.engine.files.changes import merged_directories
 from shoal.engine.files.differences import Layers, entries_of, is_database, is_directory
+from shoal.engine.pool_places import PoolPlaces
+from shoal.engine.volumes.written_files import move_entry
 from shoal.lib.files import sync_directory, write_atomically
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
@@ -61,11 +63,13 @@ class ImageTree:
 
 
 class FilledVolume:
-    """`data`: the directory of a local volume's files. Callers serialize their calls for a volume."""
+    """`place`: the directory of a local volume's files. Callers serialize their calls for a volume."""
 
-    def __init__(self, data: Path) -> None:
-        self._data = data
-        self._ledger_file = data.parent / LEDGER_FILE
+    def __init__(self, place: Path, pool: PoolPlaces) -> None:
+        # no rename leads into a place that is a mount
+        self._data = pool.behind(place)
+        self._ledger_file = place.parent / LEDGER_FILE
+        self._dropped_folder = place.parent / DROPPED_FOLDER
         self._began_at_ns = time.time_ns()
         self.ledger = Ledger()
         # without a ledger, the volume is compared with the images again
@@ -224,12 +228,12 @@ class FilledVolume:
     def _set_aside(self, entry: Path, path: str) -> None:
         """A dropped file may be an upload that an image once brought along by accident."""
         with contextlib.suppress(FileNotFoundError):
-            place = self._data.parent / DROPPED_FOLDER / str(self._began_at_ns) / path
+            place = self._dropped_folder / str(self._began_at_ns) / path
             place.mkdir(parents=True, exist_ok=True)
-            entry.rename(place / entry.name)
+            move_entry(entry, place / entry.name)
 
     def _remove_old_dropped_files(self) -> None:
-        for folder in (self._data.parent / DROPPED_FOLDER).glob("[0-9]*"):
+        for folder in self._dropped_folder.glob("[0-9]*"):
             if int(folder.name) + DROPPED_KEPT_NS < self._began_at_ns:
                 shutil.rmtree(folder)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import shutil
 import stat
 import subprocess
@@ -63,24 +64,26 @@ def move_files(source: Path, target: Path) -> None:
                 remove_tree(place)
             elif _is_directory(entry):
                 place.unlink(missing_ok=True)
-            _move(entry, place, descriptor)
+            move_entry(entry, place)
         sync_directory(opened)
     finally:
         os.close(descriptor)
 
 
-def _move(entry: Path, place: Path, descriptor: int) -> None:
+def move_entry(entry: Path, place: Path) -> None:
+    """Rename a file or directory, also into or out of a pool. Both paths may lead through `/proc/self/fd`."""
     try:
         entry.rename(place)
     except OSError as error:
         # each directory of the pool is a mount of its own
         if error.errno != errno.EXDEV:
             raise
-        # the copy must be on the disk before the original goes
-        command = ["cp", "-aT", "--reflink=auto", "--remove-destination", "--", str(entry), str(place)]
-        done = subprocess.run(command, pass_fds=(descriptor,), capture_output=True, check=False)
+        paths = [re.sub("^/proc/self/", f"/proc/{os.getpid()}/", str(path)) for path in (entry, place)]
+        command = ["cp", "-aT", "--reflink=auto", "--remove-destination", "--", *paths]
+        done = subprocess.run(command, capture_output=True, check=False)
         if done.returncode:
             raise OSError(errno.EIO, done.stderr.decode(errors="replace").strip()) from None
+        # the copy must be on the disk before the original goes
         flush(place.parent)
         remove_tree(entry)
 
