@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from shoal.core.containers.volume import data_of
-from shoal.core.services.data_sources import is_folder, overlap
+from shoal.core.services.data_sources import is_folder, uses_directly
 from shoal.engine.pool_places import foreign_mounts_below
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound
@@ -34,8 +34,12 @@ def plain_volume(engine: Engine, name: str) -> Volume:
 
 
 def users(engine: Engine, volumes: Collection[str], *, writing: bool = False) -> list[Container]:
-    """Return the containers that mount one of the volumes, whether they run or not."""
-    return [each for each in engine.list() if overlap(data_of(each.config, written=writing), volumes)]
+    """Return the containers that use one of the volumes directly, whether they run or not."""
+    return [
+        each
+        for each in engine.list()
+        if uses_directly(data_of(each.config, written=writing), data_of(each.config, written=True), volumes)
+    ]
 
 
 def running_writers(engine: Engine, volumes: Collection[str]) -> list[Container]:

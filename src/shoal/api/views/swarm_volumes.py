@@ -52,7 +52,7 @@ def move_view(view: View, move: Move, progress: Progress | None) -> Json:
     return {
         "ID": move.id,
         "Volumes": list(move.named_volumes),
-        "Shared": list(move.shared),
+        "Shared": [] if move.is_failover else list(move.shared),
         "Source": node_name(view.node(move.source_id), move.source_id),
         "Target": node_name(view.node(move.target_id), move.target_id),
         "Snapshots": move.snapshots,

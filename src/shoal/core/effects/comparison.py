@@ -29,12 +29,16 @@ _NAMES_IN_FILES = {"Args": "command", "Command": "entrypoint", "EndpointSpec": "
 
 
 class Circumstances(NamedTuple):
-    """What is known beside the two releases. `evidence`: about the command, and so about all its effects."""
+    """What is known beside the two releases. `evidence`: about the command, and so about all its effects.
+
+    `without_failover`: by service of the wanted release, why standby copies can't fail it over.
+    """
 
     values: Mapping[ValueKey, ValueEvidence] = {}
     by_hand: Mapping[str, ChangesByHand] = {}
     evidence: tuple[str, ...] = ()
     network_of: Callable[[str], SharedNetwork] = lambda _id: SharedNetwork()
+    without_failover: Mapping[str, str] = {}
 
 
 def compare(live: Release, wanted: Release, known: Circumstances) -> list[Effect]:
@@ -48,6 +52,7 @@ def compare(live: Release, wanted: Release, known: Circumstances) -> list[Effect
         *guard_effects(live, wanted),
         *mount_effects(live, wanted),
         *(_effect_on_changes_by_hand(name, changes) for name, changes in known.by_hand.items() if changes.lost),
+        *_failover_effects(live, wanted, known.without_failover),
     ]
     if is_way_back:
         # in a deployment, only the command knows which ports its files open on purpose
@@ -65,6 +70,12 @@ def _service_effects(live: Release, wanted: Release, age: str) -> Iterator[Effec
             yield from (Effect(service=name, text=text) for text in _changes_of_spec(before, after, age))
         if live.runs.get(name) != wanted.runs.get(name):
             yield Effect(service=name, text="runs again")
+
+
+def _failover_effects(live: Release, wanted: Release, reasons: Mapping[str, str]) -> Iterator[Effect]:
+    """A deployment that changes nothing has no effects."""
+    if live.specs != wanted.specs:
+        yield from (Effect(service=name, text=f"can't fail over ({reason})") for name, reason in reasons.items())
 
 
 def _changes_of_spec(before: ServiceSpec, after: ServiceSpec, age: str) -> Iterator[str]:

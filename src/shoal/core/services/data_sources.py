@@ -24,8 +24,8 @@ from shoal.model.specs import ServiceSpec
 
 # A node with more named volumes doesn't report them, because the list is written to the log whenever it changes.
 MAX_VOLUMES_REPORTED = 2_000
-# filesystems that keep nothing, or whose data other nodes reach too
-_NOT_ON_NODE = re.compile(r"tmpfs|ramfs|nfs4?|cifs|smb3|ceph|glusterfs|lustre|9p|virtiofs|fuse\..*")
+_IN_MEMORY = ("tmpfs", "ramfs")
+_OF_NETWORK = re.compile(r"nfs4?|cifs|smb3|ceph|glusterfs|lustre|9p|virtiofs|fuse\..*")
 _OF_TASK = "{{.Task.ID}}"
 
 
@@ -65,6 +65,14 @@ def is_part_of(source: str, others: Iterable[str]) -> bool:
 def overlap(some: Collection[str], others: Collection[str]) -> bool:
     """Whether two sets of volumes and folders have files in common."""
     return any(is_part_of(each, others) for each in some) or any(is_part_of(each, some) for each in others)
+
+
+def uses_directly(seen: Collection[str], written: Collection[str], sources: Collection[str]) -> bool:
+    """Like `overlap`, except for whoever only reads a folder above the sources, such as a backup tool with `/srv`.
+
+    Such a reader holds none of their directories, so they can be replaced while it runs.
+    """
+    return overlap(written, sources) or any(is_part_of(each, sources) for each in seen)
 
 
 def outermost(sources: Iterable[str]) -> tuple[str, ...]:
@@ -230,11 +238,17 @@ def is_of_node(mount: Mount) -> bool:
 
 
 def is_in_memory(mount: Mount) -> bool:
-    return driver_of(mount).options.get("type") in ("tmpfs", "ramfs")
+    return driver_of(mount).options.get("type") in _IN_MEMORY
+
+
+def is_network_filesystem(kind: str) -> bool:
+    """Whether other hosts reach the data of a filesystem of this type too."""
+    return _OF_NETWORK.fullmatch(kind) is not None
 
 
 def _is_on_node(options: Mapping[str, str]) -> bool:
-    return not _NOT_ON_NODE.fullmatch(options.get("type", ""))
+    kind = options.get("type", "")
+    return kind not in _IN_MEMORY and not is_network_filesystem(kind)
 
 
 def driver_of(mount: Mount) -> Driver:

@@ -11,9 +11,11 @@ from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.moves.groups import Group, group_of
 from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obstacle
 from shoal.core.data.volumes.moves.requests import refuse_conflicting_move
+from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.history import last_deployment, services_of
 from shoal.core.services.data_sources import is_part_of
 from shoal.core.standby.pooling import data_on, has_data_on, is_pooled
+from shoal.core.standby.resent_files import data_to_copy, groups_without_data, resent_files, target_without_data
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
@@ -81,7 +83,7 @@ def _tied_sources(view: SwarmView, sources: Sequence[str], node_id: str) -> list
     # each with the slots that use it
     parts: list[tuple[tuple[str, ...], set[tuple[str, int]]]] = []
     for source in sources:
-        names, slots = [source], set(group_of(view, (source,), node_id).slots)
+        names, slots = [source], set(group_of(view, (source,), node_id, is_failover=True).slots)
         for other_names, other_slots in [part for part in parts if not slots.isdisjoint(part[1])]:
             parts.remove((other_names, other_slots))
             names += other_names
@@ -91,7 +93,7 @@ def _tied_sources(view: SwarmView, sources: Sequence[str], node_id: str) -> list
 
 
 def _part(view: SwarmView, standby: Standby, sources: tuple[str, ...], now_ns: int) -> Part:
-    group, needed = _group_and_data(view, sources, standby.node_id)
+    group, needed = _group_and_data(view, standby, sources, now_ns)
     services = tuple(dict(group.slots))
     doubt = next(filter(None, map(standby.start_obstacles.get, services)), "")
     return Part(sources, services, _obstacle(view, standby, group, needed, now_ns), doubt)
@@ -144,7 +146,32 @@ def plan_failovers(
                 failover = Failover(FailoverPlan(stack=standby.stack, volumes=part.sources, obstacle=error.message))
             failovers.append(failover)
             restored.update(failover.move.volumes if failover.move is not None else ())
+    for group in groups_without_data(view, node_id):
+        failovers.append(_failover_without_data(view, group, node_id, next(move_ids), now_ns))
     return failovers
+
+
+def _failover_without_data(view: SwarmView, group: Group, node_id: str, move_id: str, now_ns: int) -> Failover:
+    plan = FailoverPlan(stack=stack_label(group.users[0].service.spec), volumes=group.volumes)
+    try:
+        target = target_without_data(view, group, node_id, now_ns)
+        refuse_conflicting_move(view, group.volumes, (target.id,))
+    except Conflict as error:
+        return Failover(replace(plan, obstacle=error.message))
+    move = Move(
+        id=move_id,
+        volumes=group.volumes,
+        shared=group.volumes,
+        source_id=node_id,
+        target_id=target.id,
+        started_at_ns=now_ns,
+        slots=group.slots,
+        repository=POOL,
+    )
+    lost = view.node(node_id)
+    # until then, the node has said that the files are unchanged
+    at_ns = lost.meta.updated_at_ns if lost is not None else now_ns
+    return Failover(replace(plan, target=node_name(target, target.id), at_ns=at_ns, move_id=move_id), move)
 
 
 def _failover(
@@ -153,7 +180,7 @@ def _failover(
     """Raises Conflict. A doubt may be out of date, so the restore finds out by itself."""
     if part.obstacle:
         raise Conflict(part.obstacle)
-    group, needed = _group_and_data(view, part.sources, standby.node_id)
+    group, needed = _group_and_data(view, standby, part.sources, now_ns)
     target = node_name(view.node(standby.standby_id), standby.standby_id)
     refuse_conflicting_move(view, group.volumes, (standby.standby_id,))
     by_source = {source: copy for copy in copies for source in copy.sources}
@@ -168,9 +195,11 @@ def _failover(
     stacks = sorted({by_source[source].stack for source in volumes} - {""})
     steps = tuple(name for stack in stacks for name in _steps_completed_since(view, stack, at_ns))
     deployments = filter(None, (last_deployment(view, stack) for stack in stacks))
+    files = tuple(path for path in resent_files(view, standby.node_id) if path in group.volumes)
     move = Move(
         id=move_id,
-        volumes=volumes,
+        volumes=volumes + files,
+        shared=files,
         source_id=standby.node_id,
         target_id=standby.standby_id,
         started_at_ns=now_ns,
@@ -197,14 +226,33 @@ def loss_of(plan: FailoverPlan, hostname: str) -> Effect:
 def data_without_copy(view: SwarmView, node_id: str) -> list[str]:
     """Return what services have on a node, and a failover leaves there. The members of a quorum look after theirs."""
     copied = [source for standby in standbys_of(view, node_id) for source in standby.sources]
+    copied += resent_files(view, node_id)
     items = (item for item in inventory(view) if item.node_id == node_id and is_pooled(item.service.spec))
     return sorted({item.name for item in items if not is_part_of(item.name, copied)})
 
 
-def _group_and_data(view: SwarmView, sources: Sequence[str], node_id: str) -> tuple[Group, tuple[str, ...]]:
-    """Return the slots that a failover of these sources moves, and the data that they have on the lost node."""
-    group = group_of(view, sources, node_id)
-    return group, data_on(Catalog(view), group.volumes, node_id)
+def _group_and_data(
+    view: SwarmView, standby: Standby, sources: Sequence[str], now_ns: int
+) -> tuple[Group, tuple[str, ...]]:
+    """Return the slots that a failover of these sources moves, and what they need a copy of."""
+    group = group_of(view, sources, standby.node_id, is_failover=True)
+    return _with_followers(view, standby, group, now_ns), data_to_copy(view, group, standby.node_id)
+
+
+def _with_followers(view: SwarmView, standby: Standby, group: Group, now_ns: int) -> Group:
+    """Add those readers above that are of the same stack and can come along, such as the web server of the uploads.
+
+    One that has data of its own fails over with that.
+    """
+    target = view.node(standby.standby_id)
+    for reader in group.readers_above or ():
+        spec = reader.service.spec
+        may_follow = stack_label(spec) == standby.stack and not reader.volumes
+        if target is not None and may_follow and spec.name not in standby.start_obstacles:
+            joined = replace(group, users=(*group.users, reader))
+            if not placement_obstacle(view, joined, standby.node_id, target, now_ns):
+                group = joined
+    return group
 
 
 def _steps_completed_since(view: SwarmView, stack: str, at_ns: int) -> Iterator[str]:

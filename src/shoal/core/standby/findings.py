@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from shoal.core.cluster.shutdown import has_said_goodbye
 from shoal.core.data.backups.inventory import DataItem, inventory
 from shoal.core.data.backups.redis import keeps_writes_in_memory
-from shoal.core.services.data_sources import is_part_of
+from shoal.core.data.volumes.moves.groups import group_of
+from shoal.core.services.data_sources import is_folder, is_part_of
 from shoal.core.settings.service import OWN_FOLDERS
 from shoal.core.standby.copies import OVERDUE_AGE_NS, PROMISED_AGE_NS, choose_standby, services_of_copy
 from shoal.core.standby.failover import parts_of, standbys_of, target_obstacle
 from shoal.core.standby.leases import failover_after_ns, wanted_lease
 from shoal.core.standby.pooling import is_pooled, is_standby_on, pool_of, pooled_sources
+from shoal.core.standby.resent_files import data_to_copy, is_sent, resent_files, target_without_data
 from shoal.core.standby.update_snapshots import missed_snapshots
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.errors import Conflict
 from shoal.language.host_paths import is_data_folder
 from shoal.lib.units import moment_text
 from shoal.model.findings import causes
@@ -40,18 +44,33 @@ class Protection(NamedTuple):
 
 
 def protection_of(view: SwarmView, source: str, node_id: str, now_ns: int) -> Protection | None:
+    if source in resent_files(view, node_id):
+        return _protection_of_file(view, source, node_id, now_ns)
     for standby in standbys_of(view, node_id):
         if is_part_of(source, standby.sources):
             lost_ns = now_ns - standby.behind_since_ns if standby.behind_since_ns else PROMISED_AGE_NS
             name = node_name(view.node(standby.standby_id), standby.standby_id)
             parts = (part for part in parts_of(view, standby, now_ns) if is_part_of(source, part.sources))
             obstacle = next((part.hindrance for part in parts), "")
-            lease = POOL_LEASES.get(view, node_id)
-            node = view.node(node_id)
-            is_awaited = node is not None and has_said_goodbye(node)
-            is_automatic = lease is not None and not lease.error and not is_awaited and lost_ns <= OVERDUE_AGE_NS
-            return Protection(name, lost_ns, obstacle, is_automatic)
+            return Protection(name, lost_ns, obstacle, _is_automatic(view, node_id) and lost_ns <= OVERDUE_AGE_NS)
     return None
+
+
+def _protection_of_file(view: SwarmView, path: str, node_id: str, now_ns: int) -> Protection | None:
+    group = group_of(view, (path,), node_id, is_failover=True)
+    if data := data_to_copy(view, group, node_id):
+        return protection_of(view, data[0], node_id, now_ns)
+    try:
+        target = target_without_data(view, group, node_id, now_ns)
+    except Conflict:
+        return None
+    return Protection(node_name(target, target.id), PROMISED_AGE_NS, "", _is_automatic(view, node_id))
+
+
+def _is_automatic(view: SwarmView, node_id: str) -> bool:
+    lease, node = POOL_LEASES.get(view, node_id), view.node(node_id)
+    is_awaited = node is not None and has_said_goodbye(node)
+    return lease is not None and not lease.error and not is_awaited
 
 
 def standby_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
@@ -67,6 +86,7 @@ def standby_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
             for source, error in pool.move_errors.items():
                 yield causes.STILL_POOLED.about(source, node=node_name(node, node_id), node_id=node_id, why=error)
         yield from _lease_findings(view, node)
+        yield from _folder_findings(view, node)
     if not is_standby_on(view):
         return
     yield from missed_snapshots(view, now_ns)
@@ -75,6 +95,13 @@ def standby_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
         if node is not None and not is_down(node):
             yield from _copy_findings(view, standby, now_ns)
     yield from _uncopied_findings(view)
+
+
+def _folder_findings(view: SwarmView, node: Node) -> Iterator[Finding]:
+    if folders := ", ".join(sorted(filter(is_folder, pool_of(view, node.id).stacks))):
+        # once it is accepted, a further folder brings it back
+        key = f"{node.id}/{zlib.crc32(folders.encode())}"
+        yield causes.POOLED_FOLDERS.about("pooled-folders", node=node_name(node, node.id), folders=folders, key=key)
 
 
 def _copy_findings(view: SwarmView, standby: Standby, now_ns: int) -> Iterator[Finding]:
@@ -105,7 +132,8 @@ def _refusal_findings(view: SwarmView, standby: Standby, now_ns: int) -> Iterato
     for part in parts_of(view, standby, now_ns):
         if part.hindrance and part.sources:
             waiting = (item for item in _uncopied(view) if item.node_id == standby.node_id)
-            advice = [step for item in waiting if item.service.spec.name in part.services for step in _advice(item)]
+            of_part = (item for item in waiting if item.service.spec.name in part.services)
+            advice = [step for item in of_part for step in _advice(item)]
             yield causes.REFUSED_FAILOVER.about(
                 standby.stack or standby.hostname,
                 services=part.services,
@@ -117,9 +145,9 @@ def _refusal_findings(view: SwarmView, standby: Standby, now_ns: int) -> Iterato
 
 
 def _uncopied(view: SwarmView) -> Iterator[DataItem]:
+    covered = {node.id: (*pool_of(view, node.id).stacks, *resent_files(view, node.id)) for node in view.nodes()}
     for item in inventory(view):
-        is_in_pool = is_part_of(item.name, pool_of(view, item.node_id).stacks)
-        if is_pooled(item.service.spec) and item.node_id and not is_in_pool:
+        if is_pooled(item.service.spec) and item.node_id and not is_part_of(item.name, covered.get(item.node_id, ())):
             yield item
 
 
@@ -130,9 +158,10 @@ def _belongs_in_pool(item: DataItem) -> bool:
 
 def _advice(item: DataItem) -> list[RemedyStep]:
     """Return how data that isn't meant for the pool gets a copy."""
-    if _belongs_in_pool(item):
-        return []
     spec = item.service.spec
+    if _belongs_in_pool(item):
+        step = RemedyStep(f"if {item.name} is a single file, mount its folder in {spec.name}, or make it read-only")
+        return [step] if is_sent(spec, item.name) else []
     if not is_data_folder(item.name):
         return [
             RemedyStep(f"mount a named volume without options at {item.target} of {spec.name}, or make it read-only")

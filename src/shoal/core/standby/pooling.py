@@ -76,8 +76,9 @@ def has_data_on(catalog: Catalog, sources: Sequence[str], node_id: str) -> bool:
 def wanted_in_pool(view: SwarmView, node_id: str) -> dict[str, str]:
     """Return the data that slots have on a node and that has yet to enter its pool, each source with its stack."""
     catalog, wanted = Catalog(view), {}
-    pooled = pool_of(view, node_id).stacks
-    outside = (source for source in catalog.sources() if not is_part_of(source, pooled))
+    pool = pool_of(view, node_id)
+    settled = (*pool.stacks, *pool.unchanged_files)
+    outside = (source for source in catalog.sources() if not is_part_of(source, settled))
     for binding in (each for source in outside for each in catalog.firm_bindings_on(source, node_id)):
         service = view.service_named(binding.service_name)
         if service is None or catalog.copy_of(binding).state != CopyState.CURRENT:

@@ -30,6 +30,7 @@ from shoal.core.settings.service import (
 )
 from shoal.core.settings.swarm import ADDRESS, ADDRESS_JOB
 from shoal.core.standby.failover import standbys_of
+from shoal.core.standby.resent_files import resent_files
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct, replace
@@ -66,6 +67,7 @@ def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
         tasks = {task.service_id: task for task in view.tasks_of_node(node.id) if task.is_wanted}
         stops, single_copies = {}, images_only_on(view, node)
         copied = [source for standby in standbys_of(view, node.id) for source in standby.sources]
+        copied += resent_files(view, node.id)
         for service in filter(None, map(view.service, sorted(tasks))):
             reason = _reason_to_stop(view, service, tasks[service.id], costs_majority, spare, copied)
             if not reason and not is_job(service.spec) and (missing := single_copies.get(service.spec.name)):

@@ -42,6 +42,15 @@ class CarriedLedgers:
         found = _ledgers_within(self.directory, folder)
         return [file.name for file, source in found if self._mount(source).has_valid_ledger()]
 
+    def unchanged_files(self) -> tuple[str, ...]:
+        """Return the single files that another node could take from their project again."""
+        found = []
+        for _, source in _ledgers_within(self.directory, "/"):
+            with suppress(OSError):
+                if self._mount(source).is_unchanged_file():
+                    found.append(source)
+        return tuple(sorted(found))
+
     def pack(self, folder: str, copy: Path) -> None:
         if names := self.names_for(folder):
             (copy / LEDGERS).mkdir()

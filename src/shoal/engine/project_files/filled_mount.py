@@ -41,6 +41,8 @@ from shoal.model.base import replace
 from shoal.model.containers.project_files import Filling, MountAnswer, MountQuestion
 
 MAX_PATHS_NAMED = 20
+# such a file is read every few seconds
+MAX_WATCHED_FILE_BYTES = 1 << 20
 # several tasks may start on one folder, or on folders inside each other
 _WRITING = TreeLocks()
 
@@ -102,6 +104,13 @@ class FilledMount:
 
     def has_files(self) -> bool:
         return bool(self._identity())
+
+    def is_unchanged_file(self) -> bool:
+        """Whether this is a small single file that has the content which was last sent. Raises OSError."""
+        status = self._tree.status()
+        if status is None or not stat.S_ISREG(status.st_mode) or status.st_size > MAX_WATCHED_FILE_BYTES:
+            return False
+        return content_of(self._tree.signature("")) == content_of(self.ledger().sent.get("", UNSETTLED))
 
     def is_current(self, filling: Filling) -> bool:
         return self._is_current(self.ledger(), filling)

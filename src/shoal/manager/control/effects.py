@@ -24,6 +24,7 @@ from shoal.core.losses.live import changed_by_hand, live_release
 from shoal.core.networks.kinds import is_overlay
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.payload_versions import data_by_version
+from shoal.core.standby.waiting_services import waiting_services
 from shoal.language.file_archive import PROJECT_FILE_LABEL
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.service_payloads import uses_of
@@ -45,7 +46,9 @@ def effects_of_deployment(
     values = evidence_about_values(_ledger(before, stack), live, wanted, origins, _last_sender(before, stack), replaced)
     foreign = {key: ValueEvidence((Evidence.OF_OTHER_STACK,)) for key in values if _is_foreign(before, key, stack)}
     by_hand = changed_by_hand(before, _updates(live, wanted))
-    return compare(live, wanted, Circumstances(values | foreign, by_hand, network_of=partial(_network, after)))
+    waiting = waiting_services(after, history.services_of(after, stack))
+    known = Circumstances(values | foreign, by_hand, network_of=partial(_network, after), without_failover=waiting)
+    return compare(live, wanted, known)
 
 
 def effects_of_way_back(before: View, after: View, stack: str, *, is_of_hotfixes: bool = False) -> list[Effect]:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from shoal.core.data.volumes.moves.requests import plan_new_move
 from shoal.core.standby.failover import plan_failovers, standbys_of
+from shoal.core.standby.resent_files import resent_files
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.manager.lookup import find_node
@@ -26,7 +27,7 @@ def lost_node_id(view: View, reference: str) -> str:
     """Return the node whose copies a person wants to use."""
     node = find_node(view, reference)
     name = node_name(node, node.id)
-    if not standbys_of(view, node.id):
+    if not standbys_of(view, node.id) and not resent_files(view, node.id):
         raise NotFound(f"no data of node {name} has a standby copy: see shoal volume ls --swarm")
     if not is_down(node):
         raise Conflict(f"node {name} isn't down: to move its data without a loss, use shoal node drain {name}")

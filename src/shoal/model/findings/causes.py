@@ -265,6 +265,12 @@ UNWRITTEN_DATA = Cause("unwritten-data", kinds.STANDBY,
     steps=(RemedyStep("give it the arguments --appendonly yes, after CONFIG SET appendonly yes in the running server"),
            RemedyStep("if it is a cache:", "shoal finding accept standby {name}")),
     severity=RISK, key="{id}/memory")
+POOLED_FOLDERS = Cause("pooled-folders", kinds.STANDBY,
+    "a backup of host {node} that stays on one filesystem misses what is in its pool: {folders}",
+    meaning="A folder of a host has entered its pool, and is a mount of its own there.",
+    steps=(RemedyStep("if you run tar, rsync, restic or borg there with --one-file-system, list these folders too"),
+           RemedyStep("then, or otherwise:", "shoal finding accept standby {name}")),
+    severity=RISK, key="{key}/folders")
 STILL_POOLED = Cause("still-pooled", kinds.STANDBY, "{name} can't leave the pool of node {node}: {why}",
     meaning="Standby copies are off, but some data couldn't be moved back.",
     steps=(RemedyStep("remove the cause; the leader tries again every 10 minutes"),),

@@ -56,7 +56,8 @@ class Move(Struct):
     labels: dict[str, dict[str, str]] = {}
     # those of `volumes` that belong to single tasks; nodes don't list them
     anonymous: tuple[str, ...] = ()
-    # those of `volumes` that are folders on storage which both nodes have, so that only their tasks move
+    # Those of `volumes` of which only the tasks move: folders on storage which both nodes have, and in a failover the
+    # files that the target takes from the project again.
     shared: tuple[str, ...] = ()
     ended_at_ns: int = 0
     error: str = ""
@@ -70,7 +71,7 @@ class Move(Struct):
 
     @property
     def is_restore(self) -> bool:
-        return bool(self.snapshots)
+        return bool(self.snapshots) or self.is_from_pool
 
     @property
     def is_import(self) -> bool:
@@ -79,6 +80,10 @@ class Move(Struct):
     @property
     def is_from_pool(self) -> bool:
         return self.repository == POOL
+
+    @property
+    def is_failover(self) -> bool:
+        return self.is_from_pool and self.source_id != self.target_id
 
     @property
     def participle(self) -> str:

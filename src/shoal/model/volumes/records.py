@@ -66,6 +66,7 @@ class Binding(Struct):
         home_label: the value that `shoal.home` had for its last task.
         former_homes: values of that label which mean this node, since a move has brought the data here.
         is_restored: the data has come from a backup or was chosen, so a user has given up the earlier copies.
+        is_resent: a failover has left the file to the next task, which takes it from the project.
         restored_at_ns: when the last restore or import began; 0 if none is known.
         stack: that of the service, or empty if it is in none. None until it was seen with its service.
     """
@@ -80,6 +81,7 @@ class Binding(Struct):
     home_label: str = ""
     former_homes: tuple[str, ...] = ()
     is_restored: bool = False
+    is_resent: bool = False
     restored_at_ns: int = 0
     stack: str | None = None
 

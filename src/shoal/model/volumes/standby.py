@@ -62,12 +62,14 @@ class NodePool(Struct):
         stacks: by volume or folder in the pool, the stack with whose data it is copied.
         error: why the pool can't be used.
         move_errors: by volume or folder, why it couldn't enter or leave the pool.
+        unchanged_files: the single files that are as a project has sent them, and so need no copy.
     """
 
     stacks: dict[str, str] = {}
     error: str = ""
     is_short_of_space: bool = False
     move_errors: dict[str, str] = {}
+    unchanged_files: tuple[str, ...] = ()
 
 
 class Standby(Struct):

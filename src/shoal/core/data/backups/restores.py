@@ -20,7 +20,7 @@ from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.members.restored import has_other_data
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData
-from shoal.core.data.volumes.moves.groups import Group, group_of, has_volume, holders, tasks_using
+from shoal.core.data.volumes.moves.groups import Group, direct_users, group_of, has_volume, holders
 from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obstacle
 from shoal.core.data.volumes.moves.requests import host_names, refuse_conflicting_move
 from shoal.core.data.volumes.sharing import bound_paths
@@ -238,7 +238,7 @@ def refuse_other_users(view: SwarmView, draft: Move, volumes: Iterable[str], tar
     """Refuse before anything is stopped if the target's own volume of that name is in use."""
     if draft.source_id == target.id:
         return
-    users = [task for task in tasks_using(view, volumes, target.id) if task.is_wanted]
+    users = [task for task in direct_users(view, volumes, target.id) if task.is_wanted]
     if users:
         name = view.revision_of(users[0]).spec.name
         raise Conflict(

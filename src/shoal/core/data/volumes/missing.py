@@ -186,6 +186,9 @@ class MissingData:
         """
         if BACKUP_EXTERNAL.of(service.spec.labels):
             return False  # it fills an empty volume by itself
+        newest = self._catalog.newest_binding(service.spec.name, slot, name)
+        if newest is not None and newest.is_resent:
+            return False
         if has_one_slot(service.spec) and self._was_saved(name, service, slot):
             return True
         return any(

@@ -19,6 +19,7 @@ from shoal.core.services.data_sources import (
     outermost,
     overlap,
     planned_slots,
+    uses_directly,
 )
 from shoal.core.services.kinds import works_towards_an_end
 from shoal.core.services.scheduled_runs import has_scheduled_runs
@@ -28,6 +29,7 @@ from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
+from shoal.model.volumes.moves import Move
 
 
 class User(Struct):
@@ -40,10 +42,15 @@ class User(Struct):
 
 
 class Group(Struct):
-    """Volumes and folders of one node, and all slots that use one of them there."""
+    """Volumes and folders of one node, and all slots that use one of them there.
+
+    `readers_above`: in the group of a failover, the further slots that only read a folder above its folders. They
+    aren't tied to it, and neither are such global services. None in any other group.
+    """
 
     volumes: tuple[str, ...]
     users: tuple[User, ...]
+    readers_above: tuple[User, ...] | None = None
 
     @property
     def slots(self) -> tuple[tuple[str, int], ...]:
@@ -82,6 +89,25 @@ def tasks_using(view: SwarmView, volumes: Iterable[str], node_id: str) -> list[T
         for task in view.tasks_of_node(node_id)
         if may_be_running(task) and overlap(names, data_of_task(view, task))
     ]
+
+
+def direct_users(view: SwarmView, volumes: Iterable[str], node_id: str) -> list[Task]:
+    """Like `tasks_using`, without those that only read a folder above."""
+    names = frozenset(volumes)
+    return [
+        task
+        for task in tasks_using(view, names, node_id)
+        if uses_directly(data_of_task(view, task), data_of_task(view, task, written=True), names)
+    ]
+
+
+def tasks_of_move(view: SwarmView, move: Move) -> list[Task]:
+    """Return the tasks on its source that a move has to stop."""
+    tasks = tasks_using(view, move.volumes, move.source_id)
+    if not move.is_failover:
+        return tasks
+    direct = direct_users(view, move.volumes, move.source_id)
+    return [task for task in tasks if task in direct or (view.revision_of(task).spec.name, task.slot) in move.slots]
 
 
 def anonymous_beside(view: SwarmView, volumes: Iterable[str], node_id: str) -> tuple[str, ...]:
@@ -123,16 +149,21 @@ def _places(view: SwarmView, homes: Homes, service: Service, slot: int, volumes:
         yield node.id if node is not None else ""
 
 
-def group_of(view: SwarmView, volumes: Iterable[str], node_id: str) -> Group:
+def group_of(view: SwarmView, volumes: Iterable[str], node_id: str, *, is_failover: bool = False) -> Group:
     """Return these volumes with all that is tied to them on a node."""
     names, others = set(volumes), list(users_on(view, Homes(view), node_id))
     users: list[User] = []
+
+    def is_tied(user: User) -> bool:
+        return uses_directly(user.seen, user.volumes, names) if is_failover else overlap(user.seen, names)
+
     # a slot that joins brings its other volumes, which may bring further slots
-    while joining := [user for user in others if overlap(user.seen, names)]:
+    while joining := list(filter(is_tied, others)):
         users += joining
         others = [user for user in others if user not in joining]
         names = names.union(*(user.volumes for user in joining))
-    return Group(volumes=outermost(sorted(names)), users=tuple(users))
+    readers_above = tuple(user for user in others if overlap(user.seen, names)) if is_failover else None
+    return Group(volumes=outermost(sorted(names)), users=tuple(users), readers_above=readers_above)
 
 
 def has_volume(view: SwarmView, node: Node, name: str) -> bool:

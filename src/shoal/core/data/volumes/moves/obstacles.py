@@ -7,7 +7,15 @@ stop of its tasks, as when a job is still running.
 from __future__ import annotations
 
 from shoal.core.data.members.homes import nodes_of_other_members
-from shoal.core.data.volumes.moves.groups import Group, anonymous_beside, group_of, has_volume, must_finish, tasks_using
+from shoal.core.data.volumes.moves.groups import (
+    Group,
+    anonymous_beside,
+    direct_users,
+    group_of,
+    has_volume,
+    must_finish,
+    tasks_using,
+)
 from shoal.core.members.quorum import reason_to_keep_any
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.placement.filters import first_failure
@@ -51,7 +59,8 @@ def slot_obstacle(service: Service, slot: int) -> str:
 
 def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: Node, now_ns: int) -> str:
     """Return why the slots of a group couldn't run on another node."""
-    for task in tasks_using(view, group.volumes, source_id):
+    find_tasks = tasks_using if group.readers_above is None else direct_users
+    for task in find_tasks(view, group.volumes, source_id):
         spec = view.revision_of(task).spec
         if not has_slots(spec):
             return f"the global service {spec.name} uses the volume on its node: remove that service or its mount"
@@ -83,7 +92,7 @@ def late_obstacle(view: SwarmView, move: Move, now_ns: int) -> str:
     target, source = view.node(move.target_id), view.node(move.source_id)
     if target is None or source is None or source is target:
         return ""
-    group = group_of(view, move.volumes, source.id)
+    group = group_of(view, move.volumes, source.id, is_failover=move.is_failover)
     for name in group.volumes:
         if name not in move.volumes and has_volume(view, source, name) and not move.is_restore:
             return f"its service has got the volume {name} meanwhile: try again"

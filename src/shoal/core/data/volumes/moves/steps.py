@@ -12,7 +12,7 @@ from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.members.restored import plan_seed
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.moves.groups import must_finish, tasks_using
+from shoal.core.data.volumes.moves.groups import must_finish, tasks_of_move
 from shoal.core.data.volumes.records import overriding_binding
 from shoal.core.data.volumes.sharing import memory_volumes
 from shoal.core.images.pins import with_known_images
@@ -72,7 +72,7 @@ def plan_replacements(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now
 
 def plan_stop(view: SwarmView, move: Move, new_id: NewId, now_ns: int) -> list[Action]:
     """Replace the tasks that use the volumes, and hold their successors back."""
-    tasks = tasks_using(view, move.volumes, move.source_id)
+    tasks = tasks_of_move(view, move)
     slots = {*move.slots, *((view.revision_of(task).spec.name, task.slot) for task in tasks)}
     held = replace(move, phase=Phase.STOPPING, slots=tuple(sorted(slots)))
     actions = []
@@ -83,7 +83,7 @@ def plan_stop(view: SwarmView, move: Move, new_id: NewId, now_ns: int) -> list[A
 
 def tasks_to_await(view: SwarmView, move: Move) -> list[Task]:
     """Return the tasks whose end a move still needs. A restore doesn't need the data of a node that is down."""
-    tasks = tasks_using(view, move.volumes, move.source_id)
+    tasks = tasks_of_move(view, move)
     is_given_up = move.is_restore and is_down(view.node(move.source_id))
     return [task for task in tasks if task.is_wanted or not is_given_up]
 
@@ -170,7 +170,7 @@ def _binding_on_target(view: SwarmView, catalog: Catalog, move: Move, name: str,
         # a restore in place doesn't change what `shoal.home` means
         binding = replace(binding, former_homes=earlier[0].former_homes if earlier else ())
     if move.is_restore:
-        return replace(binding, is_restored=True, restored_at_ns=move.started_at_ns)
+        return replace(binding, is_restored=True, restored_at_ns=move.started_at_ns, is_resent=volume in move.shared)
     # a move carries along what is known about an earlier restore
     is_restored = any(old.is_restored and old.slot == slot for old in earlier)
     restored_at_ns = max((old.restored_at_ns for old in earlier), default=0)
