@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+from collections.abc import AsyncIterator
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any
@@ -42,9 +43,9 @@ async def handle(engine: RuncEngine, parts: NodeParts, call: TakeoverCall) -> Do
                 with contextlib.suppress(NotFound):
                     await _request_docker("DELETE", f"/containers/{each['Id']}", v="1")
     elif isinstance(call, TakeVolume):
-        await _take(engine, call.name)
+        await _take(engine, parts, call.name)
     elif isinstance(call, ReturnVolume):
-        await _return(engine, call.name)
+        await _return(engine, parts, call.name)
     else:
         containers, volumes = await gather(_live_containers({}), _request_docker("GET", "/volumes"))
         return EnginesFound(
@@ -57,7 +58,7 @@ async def handle(engine: RuncEngine, parts: NodeParts, call: TakeoverCall) -> Do
     return Done()
 
 
-async def _take(engine: RuncEngine, name: str) -> None:
+async def _take(engine: RuncEngine, parts: NodeParts, name: str) -> None:
     check_volume(name, {})
     theirs = await _request_docker("GET", f"/volumes/{name}")
     await _refuse_if_docker_uses(name)
@@ -72,11 +73,13 @@ async def _take(engine: RuncEngine, name: str) -> None:
         _refuse_if_not_apart(ours, source)
         if source.is_dir() and name in engine.volumes.used():
             raise Conflict(f"volume {name} is used by a container of Shoal already: remove that")
-        await asyncio.to_thread(take_data, source, Path(ours.mountpoint))
+        if source.is_dir():
+            async with _outside_pool(parts, name):
+                await asyncio.to_thread(take_data, source, Path(ours.mountpoint))
     _log.info("took a volume from Docker", name=name)
 
 
-async def _return(engine: RuncEngine, name: str) -> None:
+async def _return(engine: RuncEngine, parts: NodeParts, name: str) -> None:
     if (ours := _own(engine, name)) is None:
         return
     if name in engine.volumes.used():
@@ -86,9 +89,20 @@ async def _return(engine: RuncEngine, name: str) -> None:
     if theirs["Driver"] != LOCAL_DRIVER or theirs["Options"]:
         raise Conflict(f"Docker's volume {name} has a driver or options, unlike Shoal's: remove it from Docker")
     _refuse_if_not_apart(ours, Path(theirs["Mountpoint"]))
-    aside = await asyncio.to_thread(return_data, Path(ours.mountpoint), Path(theirs["Mountpoint"]))
-    await engine.volumes.remove(name)
+    async with _outside_pool(parts, name):
+        aside = await asyncio.to_thread(return_data, Path(ours.mountpoint), Path(theirs["Mountpoint"]))
+        await engine.volumes.remove(name)
     _log.info("returned a volume to Docker", name=name, earlier_data=str(aside or ""))
+
+
+@contextlib.asynccontextmanager
+async def _outside_pool(parts: NodeParts, name: str) -> AsyncIterator[None]:
+    """A volume in the pool is a mount, which can't be renamed."""
+    try:
+        async with parts.pool.outside(name) if parts.pool is not None else contextlib.nullcontext():
+            yield
+    except OSError as error:
+        raise Conflict(f"cannot hand volume {name} over: {error}") from None
 
 
 def _own(engine: RuncEngine, name: str) -> Volume | None:

@@ -72,6 +72,9 @@ class TaskPool(Protocol):
     def has_lost_lease(self, container_id: str) -> bool:
         """Whether the pool's lease has ended a container."""
 
+    def outside(self, volume: str) -> AbstractAsyncContextManager[None]:
+        """Keep an unused volume out of the pool during the block. Raises ShoalError, OSError."""
+
     async def has_together(self, sources: Collection[str]) -> bool:
         """Whether one snapshot can have all these volumes and folders."""
 

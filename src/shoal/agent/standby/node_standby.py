@@ -13,16 +13,11 @@ import structlog
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.standby.copies import StandbyCopies
 from shoal.agent.standby.lease import AskForPromise, NodeLease
-from shoal.agent.standby.pooling import Pooling
+from shoal.agent.standby.pooling import Pooling, new_sources
 from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.staging import StagedCopies
-from shoal.core.containers.volume import is_anonymous
-from shoal.core.data.volumes.keeping import is_replaceable
 from shoal.core.data.volumes.sharing import stack_label
-from shoal.core.services.data_sources import has_one_slot
-from shoal.core.services.defaults import is_replicated
-from shoal.core.settings.service import ONE_OFF
-from shoal.core.standby.pooling import is_pooled, pooled_sources
+from shoal.core.standby.pooling import is_pooled
 from shoal.engine.engine import RuncEngine
 from shoal.engine.pool_places import LIVE
 from shoal.engine.volumes.pool.pool_file import PoolFile, run
@@ -30,7 +25,7 @@ from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.disk import set_aside
 from shoal.lib.supervise import cancel_and_wait, supervise
 from shoal.lib.threads import in_own_thread, uninterrupted
-from shoal.model.base import Done
+from shoal.model.base import Done, replace
 from shoal.model.containers.container import Container
 from shoal.model.objects import Task
 from shoal.model.specs import ServiceSpec
@@ -69,20 +64,18 @@ class NodeStandby:
     async def admit(self, task: Task, spec: ServiceSpec, container: Container) -> None:
         if not self._is_wanted or not is_pooled(spec) or not self._places.is_mounted:
             return
-        sources = list(pooled_sources(spec, task.service_id, task.slot))
-        if is_replicated(spec) and has_one_slot(spec) and not ONE_OFF.is_set(spec.labels):
-            # once the task writes to one of these, it is data
-            anonymous = filter(is_anonymous, container.config.mounts)
-            sources += [mount.source for mount in anonymous if not is_replaceable(spec, mount.target)]
         if container.config.fillings:
             await self._engine.create_filled_folders(container.id)
-        await self._pooling.admit(sources, stack_label(spec))
+        await self._pooling.admit(new_sources(task, spec, container), stack_label(spec))
 
     async def bind_to_lease(self, container: Container, waiting: Callable[[], None]) -> None:
         await self._lease.bind(container, waiting)
 
     def has_lost_lease(self, container_id: str) -> bool:
         return self._lease.has_ended(container_id)
+
+    def outside(self, volume: str) -> contextlib.AbstractAsyncContextManager[None]:
+        return self._pooling.outside(volume)
 
     async def has_together(self, sources: Collection[str]) -> bool:
         stacks = await in_own_thread(self._pooling.stacks)
@@ -198,4 +191,5 @@ class NodeStandby:
             return pool_calls.PoolFound(has_lease=has_lease)
         self._require_pool()
         pool = NodePool(stacks=self._pooling.stacks(), is_short_of_space=self._file.space().is_short)
+        pool = replace(pool, unchanged_files=self._engine.ledgers.unchanged_files())
         return pool_calls.PoolFound(pool=pool, snapshots=self._copies.list(), has_lease=has_lease)

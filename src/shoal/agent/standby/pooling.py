@@ -17,7 +17,12 @@ from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, users
-from shoal.core.services.data_sources import is_folder, is_part_of
+from shoal.core.containers.volume import is_anonymous
+from shoal.core.data.volumes.keeping import is_replaceable
+from shoal.core.services.data_sources import has_one_slot, is_folder, is_network_filesystem, is_part_of
+from shoal.core.services.defaults import is_replicated
+from shoal.core.settings.service import ONE_OFF
+from shoal.core.standby.pooling import is_pooled, pooled_sources
 from shoal.engine.engine import RuncEngine
 from shoal.engine.pool_places import LIVE, UNFINISHED
 from shoal.engine.volumes.local_volumes import DATA, exchange
@@ -30,9 +35,12 @@ from shoal.engine.volumes.transfer.rsync import Passes
 from shoal.errors import Conflict, InvalidArgument, ShoalError, Unavailable
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import sync_directory
+from shoal.lib.mounts import filesystem_of, read_mountinfo
 from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.base import Done
 from shoal.model.containers.container import Container, RunStatus
+from shoal.model.objects import Task
+from shoal.model.specs import ServiceSpec
 from shoal.model.volumes import calls, pool_calls
 from shoal.model.volumes.stamps import Damage
 from shoal.rpc.relay import NodeEnd
@@ -41,7 +49,19 @@ _log = structlog.get_logger(__name__)
 
 # the longest that tasks stay stopped, besides the time that they take to stop
 MAX_STILL_SECONDS = 300.0
+# Larger data, such as a volume from Docker, would keep its first task waiting. The leader copies it while that runs.
+MAX_ADMITTED_BYTES = 256 << 20
 _OLD_FOLDER = re.compile(r".*\.old-\d{8}-\d{6}")
+
+
+def new_sources(task: Task, spec: ServiceSpec, container: Container) -> list[str]:
+    """Return the volumes and folders of a created container that belong in the pool."""
+    sources = list(pooled_sources(spec, task.service_id, task.slot))
+    if is_pooled(spec) and is_replicated(spec) and has_one_slot(spec) and not ONE_OFF.is_set(spec.labels):
+        # once the task writes to one of these, it is data
+        anonymous = filter(is_anonymous, container.config.mounts)
+        sources += [mount.source for mount in anonymous if not is_replaceable(spec, mount.target)]
+    return sources
 
 
 class _Relocation:
@@ -91,12 +111,27 @@ class Pooling:
                 if is_used or is_part_of(source, pooled) or self._running_users((source,)):
                     continue
                 try:
+                    if not await in_own_thread(self._is_small_directory, source):
+                        continue
                     relocating = self._relocating({source: stack}, is_leaving=False)
                     async with relocating as relocations, self._parts.gates.holding((source,)):
                         await self._finish(relocations)
                 except (ShoalError, OSError) as error:
                     # the leader tries again, and reports it
                     _log.warning("new data stays outside the pool", source=source, reason=str(error))
+
+    def _is_small_directory(self, source: str) -> bool:
+        place = Path(plain_volume(self._engine, source).mountpoint)
+        return place.is_dir() and usage_of(place).size_bytes <= MAX_ADMITTED_BYTES
+
+    @contextlib.asynccontextmanager
+    async def outside(self, name: str) -> AsyncIterator[None]:
+        """Keep a volume that no container uses out of the pool during the block, so that it can be renamed."""
+        if name in await in_own_thread(self.entries):
+            async with self._relocating({name: ""}, is_leaving=True) as relocations, self._parts.gates.holding((name,)):
+                await self._finish(relocations)
+        with self._exclusively((name,)):
+            yield
 
     async def move(self, end: NodeEnd, receive: Receive, call: pool_calls.MoveWithinNode) -> None:
         pooled = await in_own_thread(self.entries)
@@ -121,6 +156,8 @@ class Pooling:
 
     async def stage(self, call: pool_calls.StageInPool) -> None:
         for source, stack in call.stacks.items():
+            if await in_own_thread(_is_on_shared_storage, source):
+                continue
             place = self._staged.of_move(call.move_id) / copy_name(source) / DATA
             if not await asyncio.to_thread(place.is_file) and not self._places.entry_at(place):
                 await asyncio.to_thread(place.mkdir, parents=True, exist_ok=True)
@@ -196,6 +233,8 @@ class Pooling:
             HostFolders(self._staged.staging_area).check_replaceable(source)
         place = Path(plain_volume(self._engine, source).mountpoint).resolve()
         self._places.require(place)
+        if _is_on_shared_storage(source):
+            raise Conflict("it is on shared storage, where other hosts would no longer find its files")
         return place
 
     @contextlib.asynccontextmanager
@@ -272,3 +311,7 @@ class Pooling:
             sync_directory(place.parent)
         finally:
             self._places.attach(place)
+
+
+def _is_on_shared_storage(source: str) -> bool:
+    return is_folder(source) and is_network_filesystem(filesystem_of(Path(source).resolve(), read_mountinfo()))
