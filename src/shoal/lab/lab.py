@@ -39,6 +39,7 @@ from shoal.lab.plan import (
     grow,
     next_node,
 )
+from shoal.lab.private_folders import checked_folders
 from shoal.lab.processes import KILL_SECONDS, send, wait_for_end
 from shoal.lab.state import DEFAULT_SCRATCH, StateFile, list_labs, user_directory
 from shoal.lib.rootless import is_rootless
@@ -94,6 +95,7 @@ class Lab:
         environment: Mapping[str, str] | None = None,
         prepare: Callable[[str], None] | None = None,
         has_disks: bool = False,
+        private_folders: Sequence[Path] = (),
     ) -> Lab:
         """Create a lab, or complete and extend an existing one. Afterwards every node runs and is in the swarm.
 
@@ -107,6 +109,7 @@ class Lab:
             environment: additional variables for every shoald of a new lab, also with `{root}`.
             prepare: called with these three bytes once the bridge exists, before any node starts.
             has_disks: give each node of a new lab a disk of its own, which can fail.
+            private_folders: at these paths, each node of a new lab has a folder of its own, empty at first.
 
         Raises:
             ShoalError: naming the problem and the alternatives.
@@ -118,7 +121,11 @@ class Lab:
             try:
                 state = file.find()
                 if state is None:
-                    state = replace(_new_state(name, scratch, flags, environment), has_disks=has_disks)
+                    state = _new_state(name, scratch, flags, environment)
+                    folders = checked_folders(private_folders, Path(state.scratch))
+                    state = replace(state, has_disks=has_disks, private_folders=folders)
+                elif not set(checked_folders(private_folders, Path(state.scratch))) <= set(state.private_folders):
+                    raise Conflict(f'--private-folder: lab "{name}" exists without it: remove the lab first')
                 elif has_disks and not state.has_disks:
                     raise Conflict(f'--disks: lab "{name}" exists: run `shoal lab disk NODE healthy` for each node')
                 elif scratch is not None and scratch.absolute() != Path(state.scratch):

@@ -23,6 +23,7 @@ from shoal.lab import kernel, processes
 from shoal.lab.disk import LabDisk
 from shoal.lab.disk_server import HEALTHY, OFF, READ_ONLY
 from shoal.lab.plan import LabState, Process, SavedNode
+from shoal.lab.private_folders import PrivateFolders
 from shoal.lab.state import StateFile
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.lab_shutdown import SHUTDOWN_FILE_VARIABLE
@@ -73,6 +74,7 @@ class LabNode:
         self._clock = file.directory / f"{name}.time"
         self._id_copy = self.root / "daemon-id"
         self._shutdown_file = self.exec_root / "shutting-down"
+        self._folders = PrivateFolders(self._state.private_folders, file.directory / f"{name}.mounts", self.root)
         self.processes = processes.NodeProcesses(file.name, name, self.root, self.uts)
 
     # state
@@ -192,6 +194,7 @@ class LabNode:
             self.disk.make()
         self.disk.attach(python_environment())
         kernel.make_host(self._file.name, self.name, self.address, self.uts)
+        self._folders.mount()
         # the host's own /etc/shoal/daemon.json must not apply to this daemon
         if not self.settings_path.exists():
             self.settings_path.write_text("{}\n")
@@ -263,6 +266,7 @@ class LabNode:
         self.disk.end_delays()
         daemon_id = self.read_daemon_id()
         self.processes.kill(daemon_id)
+        self._folders.unmount()
         # a filesystem at the data root is the node's disk
         kernel.unmount_under(self.root, keep=self.data_root)
         if self.disk.condition in (OFF, READ_ONLY):
@@ -383,7 +387,7 @@ class LabNode:
         return response.status, response.body
 
     def _enter(self) -> list[str]:
-        return kernel.enter(self._file.name, self.name, self.uts, self._clock)
+        return [*kernel.enter(self._file.name, self.name, self.uts, self._clock), *self._folders.enter()]
 
     def read_daemon_id(self) -> str:
         """Return the id in the names of its cgroups; empty if its daemon has never started."""

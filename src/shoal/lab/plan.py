@@ -83,6 +83,7 @@ class LabState(Struct):
 
     `owner`: the user who made it with sudo, and may use its sockets. `relay`: offers its ports on loopback.
     `has_disks`: each node gets a disk of its own when it starts.
+    `private_folders`: at these paths, each node has a folder of its own.
     `links`: the last one that matches a packet counts. `shaper`: carries their packets.
     """
 
@@ -99,6 +100,7 @@ class LabState(Struct):
     has_disks: bool = False
     links: tuple[Link, ...] = ()
     shaper: Process | None = None
+    private_folders: tuple[str, ...] = ()
 
     def find(self, name: str) -> SavedNode:
         """Return a node.

@@ -9,7 +9,7 @@ import shlex
 import signal
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import wraps
 from pathlib import Path
 from typing import Any
@@ -117,10 +117,25 @@ _NODE = click.argument("node", metavar="NODE")
 @flag("--workers", "uint", "Number of workers (default 2, or as many as an existing lab has)", parse=parse_uint)
 @flag("--scratch", "directory", "Directory for the lab's data", parse=Path, default=f"{DEFAULT_SCRATCH}/shoal-lab-NAME")
 @flag("--disks", text="Give each node a disk of its own, for `lab disk` and `lab kill --unflushed`")
-def up(name: str, managers: int | None, workers: int | None, scratch: Path | None, disks: bool | None) -> None:
+@flag("--private-folder", "directory", "Give each node a folder of its own at this path", parse=Path, many=True)
+def up(
+    name: str,
+    managers: int | None,
+    workers: int | None,
+    scratch: Path | None,
+    disks: bool | None,
+    private_folder: Sequence[Path],
+) -> None:
     """Create a lab and show it."""
     begun = time.monotonic()
-    made = Lab.up(managers=managers, workers=workers, name=name, scratch=scratch, has_disks=bool(disks))
+    made = Lab.up(
+        managers=managers,
+        workers=workers,
+        name=name,
+        scratch=scratch,
+        has_disks=bool(disks),
+        private_folders=private_folder,
+    )
     relay.start(name)
     seconds = time.monotonic() - begun
     if is_rootless() and id_count() == 1:
