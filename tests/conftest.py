@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, is_hypothesis_test, settings
 
 from tests.seeds import NEW_SEED
 
-PLUGINS = ("tiers", "shards", "branches", "evidence", "skips")
+PLUGINS = ("tiers", "shards", "branches", "evidence", "skips", "with_standby")
 pytest_plugins = [f"tests.suite.{name}" for name in PLUGINS]
 
 # as in the daemon, and before the tests are collected

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.standby_switch import follow_switch
 from tests.system.daemon import running_daemon
 from tests.system.left import left_on_machine
 
@@ -14,11 +15,13 @@ def daemon():
         daemon_id = daemon.request("GET", "/info")[1]["ID"]
         daemon.import_busybox()
         daemon.docker("swarm", "init", "--advertise-addr", "127.0.0.1")
+        follow_switch(daemon)
         yield daemon
         daemon.docker("swarm", "leave", "--force")
         assert daemon.request("GET", "/containers/json?all=1")[1] == []
         assert daemon.stop() == 0
-        assert left_on_machine(daemon_id, daemon.root) == []
+        # a pool stays, like the volumes in it
+        assert [each for each in left_on_machine(daemon_id, daemon.root) if " - btrfs " not in each] == []
 
 
 @pytest.fixture

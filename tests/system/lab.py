@@ -19,6 +19,7 @@ from shoal.lab.lab import Lab, take_down
 from shoal.lab.node import LabNode
 from shoal.lab.state import DEFAULT_SCRATCH
 from shoal.model.base import replace
+from tests.standby_switch import follow_switch
 from tests.suite.admission import admitted
 from tests.suite.evidence import watched
 from tests.system.etcd.lab_etcd import LabEtcd
@@ -36,6 +37,7 @@ def running_lab(
     prepare: Callable[[Lab], None] | None = None,
     has_disks: bool = False,
     places_per_node: int = 1,
+    private_folders: Sequence[Path] = (),
 ) -> Iterator[Lab]:
     """Run a lab in which every node is in the swarm and has the image `busybox`.
 
@@ -48,6 +50,7 @@ def running_lab(
         prepare: called once the bridge exists, before any node starts.
         has_disks: each node has a disk of its own, which can fail.
         places_per_node: more than one if a node's tasks keep the processor busy; see `admission.py`.
+        private_folders: each node has its own at these paths; it shares all others with this machine.
     """
     members = current().etcd_members
     if etcd is None and members:
@@ -68,7 +71,7 @@ def running_lab(
         if etcd is not None:
             stack.callback(etcd.stop)
         stack.enter_context(watched(scratch))
-        yield Lab.up(
+        lab = Lab.up(
             managers=managers,
             workers=workers,
             name=name,
@@ -77,7 +80,10 @@ def running_lab(
             flags=[*flags, *(etcd.flags if etcd is not None else ())],
             prepare=before_nodes,
             has_disks=has_disks,
+            private_folders=private_folders,
         )
+        follow_switch(lab.node("m1"))
+        yield lab
 
 
 @contextlib.contextmanager

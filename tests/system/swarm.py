@@ -2,11 +2,14 @@
 
 from ipaddress import ip_network
 
+from tests.standby_switch import follow_switch
+
 
 def init_swarm(daemon, **spec):
     request = {"ListenAddr": "127.0.0.1", "AdvertiseAddr": "127.0.0.1", "Spec": spec}
     status, answer = daemon.request("POST", "/swarm/init", request)
     assert status == 200, answer
+    follow_switch(daemon)
 
 
 def create(daemon, name, arguments, replicas=1, more=None, **template):

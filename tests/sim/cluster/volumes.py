@@ -40,6 +40,7 @@ from tests.sim.cluster.light.leases import LeaseKeeper
 from tests.sim.cluster.light.volumes import Daemon, Repository, Volumes
 from tests.sim.cluster.light_world import LightWorld
 from tests.sim.hash_seed import fix_hash_seed
+from tests.standby_switch import with_switch
 
 RULES = {
     "no-row-is-lost": "a task starts only on a volume that has every acknowledged row, or those of its restore",
@@ -118,7 +119,7 @@ class DataWorld(LightWorld):
 
     def with_settings(self, actions: Any) -> Any:
         """Those of a new swarm."""
-        return list(actions)
+        return with_switch(actions)
 
     # -- what really happens
 

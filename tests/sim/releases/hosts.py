@@ -98,9 +98,9 @@ class _Rows(dict):
         if not name.startswith("/") or name not in self:
             return super().get(name, default)
         folder, rows = self._host.path_of(name), []
-        for path in (folder, *sorted(folder.iterdir())):
+        for path in (folder, *sorted(folder.rglob("*"))):
             attributes = {key: os.getxattr(path, key).hex() for key in os.listxattr(path)}
-            rows.append([os.path.relpath(path, folder), path.read_text() if path != folder else "", attributes])
+            rows.append([os.path.relpath(path, folder), None if path.is_dir() else path.read_text(), attributes])
         return rows
 
     def put_folder(self, name: str, rows: list) -> None:
@@ -108,7 +108,9 @@ class _Rows(dict):
         copy = folder.with_name("arriving")
         copy.mkdir(parents=True)
         for path, text, attributes in rows:
-            if path != ".":
+            if text is None:
+                (copy / path).mkdir(exist_ok=True)
+            else:
                 (copy / path).write_text(text)
             for key, value in attributes.items():
                 os.setxattr(copy / path, key, bytes.fromhex(value))
@@ -158,6 +160,7 @@ class _Daemon(Daemon):
     async def remove(self, name: str) -> None:
         if name.startswith("/"):
             self._host.volumes.rows.retire(name)
+            self._host.volumes.pool.stacks.pop(name, None)
         else:
             await super().remove(name)
 

@@ -29,9 +29,15 @@ class StandbySwarm(DataSwarm):
         self.set_labels(standby="true")
         for node in list(self.view.nodes()):
             self.set_pool(node.id, stacks=wanted_in_pool(self.view, node.id))
-        for key, standby in wanted_standbys(self.view, self.now_ns).items():
-            self.apply(STANDBYS.put(self.view, key, standby))
+        self.settle_standbys()
         self.home = self.places(specs[0].name)[0]
+
+    def settle_standbys(self) -> None:
+        wanted = wanted_standbys(self.view, self.now_ns)
+        for key in STANDBYS.all(self.view).keys() - wanted.keys():
+            self.apply(STANDBYS.remove(self.view, key))
+        for key, standby in wanted.items():
+            self.apply(STANDBYS.put(self.view, key, standby))
 
     def set_labels(self, **labels: str) -> None:
         cluster, named = self.view.cluster(), {f"shoal.{name.replace('_', '.')}": text for name, text in labels.items()}

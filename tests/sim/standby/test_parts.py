@@ -67,7 +67,7 @@ def test_the_label_that_the_findings_name_gives_a_folder_its_copy():
     findings = list(standby_findings(swarm.view, swarm.now_ns))
     assert [f"shoal.own-folders={target} " in each.remedy for each in findings] == [True, True]
     swarm = shop(spec_of("web", "cache", "/srv/media", labels={**AT_HOME, "own-folders": target}))
-    assert swarm.findings() == {}
+    assert swarm.findings().keys() == {"pooled-folders"}
     swarm.set_state(swarm.home, NodeState.DOWN)
     assert [each.move.volumes for each in swarm.failovers()] == [("/srv/media", "cache", "data")]
 

@@ -32,6 +32,7 @@ from tests.sim.swarm.api import Api
 from tests.sim.swarm.host import Host
 from tests.sim.swarm.paths import Paths
 from tests.sim.swarm.world import World
+from tests.standby_switch import with_switch
 from tests.waiting import last_look
 
 HOSTS, WAIT_SECONDS = 4, 420
@@ -239,7 +240,7 @@ def running_swarm() -> Iterator[Swarm]:
     try:
         for _ in range(HOSTS):
             world.add_host()
-        world.leadership.found(managers=1)
+        world.leadership.found(managers=1, adjust=with_switch)
         swarm = Swarm(world)
         root = create_root(swarm.store.clock.now_ns())
         swarm.pass_seconds(0.5)

@@ -10,6 +10,8 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from tests import standby_switch
+from tests.suite import with_standby
 from tests.suite.gate.report import Outcome, read_outcomes, report
 from tests.suite.programs import (
     CORES,
@@ -26,12 +28,16 @@ from tests.suite.tiers import IN_GATE, REAL_FOLDERS
 
 # `admission.py` decides how many of them have a lab at a time
 REAL_PROCESSES = 7 * CORES
+# each pool reserves a part of the disk
+POOL_PROCESSES = 2
 NEW_SEEDS_SECONDS = 120
 MAX_SEED = 1_000_000_000
 ROUTES = "tests/system/routes/"
 FOR_OTHER_DAYS = "what --hosts, --search and --branches run"
+DIFFERING = "with standby copies, the tests that tests/suite/with_standby.py excepts"
 CHECKS, WITHOUT_DAEMONS, REAL = "checks", "without daemons", "with daemons"
 HAPROXY, NEW_SEEDS = "routes on HAProxy 3", "new seeds"
+WITH_STANDBY = "with standby copies"
 
 
 class Gate:
@@ -44,9 +50,9 @@ class Gate:
         self._real = [each for each in modules if each.startswith(REAL_FOLDERS)]
         self._others = [each for each in modules if each not in self._real]
         self._arguments, self._scratch = arguments, scratch
-        self._left_out = [FOR_OTHER_DAYS, *left_out]
+        self._left_out = [FOR_OTHER_DAYS, DIFFERING, *left_out]
         self._parts: dict[str, list[Outcome]] = {
-            name: [] for name in (CHECKS, WITHOUT_DAEMONS, REAL, HAPROXY, NEW_SEEDS)
+            name: [] for name in (CHECKS, WITHOUT_DAEMONS, REAL, WITH_STANDBY, HAPROXY, NEW_SEEDS)
         }
         self._faults: list[str] = []
         self._is_interrupted = False
@@ -57,6 +63,7 @@ class Gate:
             beside = [pool.submit(self._run_without_daemons, is_first_shard), pool.submit(self._run_on_other_haproxy)]
             try:
                 self._run(self._real, REAL_PROCESSES, ["-m", IN_GATE, *self._arguments], REAL, is_live=True)
+                self._run_with_standby(self._real, POOL_PROCESSES)
                 for each in beside:
                     each.result()
             except KeyboardInterrupt:
@@ -77,8 +84,14 @@ class Gate:
         if is_first_shard:
             self._check(QUICK_CHECKS | SLOW_CHECKS)
         self._run(self._others, OTHER_PROCESSES, ["-m", IN_GATE, *self._arguments], WITHOUT_DAEMONS)
+        self._run_with_standby(self._others, OTHER_PROCESSES)
         if is_first_shard:
             self._try_new_seeds()
+
+    def _run_with_standby(self, modules: list[str], processes: int) -> None:
+        about_data = [each for each in modules if each.startswith(with_standby.MODULES)]
+        variables = {standby_switch.VARIABLE: "1"}
+        self._run(about_data, processes, ["-m", IN_GATE, *self._arguments], WITH_STANDBY, variables)
 
     def _run_on_other_haproxy(self) -> None:
         if routes := [each for each in self._real if each.startswith(ROUTES)]:

@@ -11,8 +11,11 @@ from unittest import mock
 
 import pytest
 
+from shoal.engine.pool_places import STUB_FILE
 from shoal.lab.node import LabNode
+from tests import standby_switch
 from tests.system.lab import running_lab
+from tests.system.swarm import get
 from tests.system.volumes.ledger import (
     QUICK,
     WRITER,
@@ -83,6 +86,9 @@ def test_folders_and_anonymous_volumes(tmp_path: Path) -> None:
     for directory in (project, on_worker, repository):
         directory.mkdir()
     uploads, shared = project / "up, loads", tmp_path / "shared"
+    if standby_switch.IS_ON:
+        # a node can tell a real file server, but would take this for its own disk if it had created the folder
+        shared.mkdir()
     deployment = stack_file(
         project, "db", volumes=("data:/data", "./up, loads:/uploads", f"{shared}:/shared", "/unnamed")
     )
@@ -104,7 +110,8 @@ def test_folders_and_anonymous_volumes(tmp_path: Path) -> None:
 
         assert f"Both nodes have the same {shared}" in m1.shoal("volume", "move", f"{uploads}/", "w1").stdout
         assert inside("cat /*/row") == ["one"] * 4
-        assert (on_worker / uploads.name / "row").exists()
+        # this machine doesn't see the worker's mounts
+        assert (on_worker / uploads.name / (STUB_FILE if standby_switch.IS_ON else "row")).exists()
         assert [each.parent.name.partition("-")[0] for each in project.glob("*/row")] == ["up, loads.old"]
         assert [each.name for each in shared.iterdir()] == ["row"]
         # the file lacks the check that was added by hand
@@ -119,7 +126,10 @@ def test_folders_and_anonymous_volumes(tmp_path: Path) -> None:
 
         w1.kill()
         wait_for_reason(m1, "shop_db", "waits for node w1")
-        m1.shoal("volume", "restore", "--node", "m1", "shop_data")
+        backups = [each["ID"] for each in get(m1, "/shoal/snapshots?volume=shop_data") if not each["Pool"]]
+        # a person must prefer a backup to the standby copy
+        chosen = ["--snapshot", backups[-1]] if standby_switch.IS_ON else []
+        m1.shoal("volume", "restore", *chosen, "--node", "m1", "shop_data")
         assert inside("cat /*/row") == ["one"] * 4
 
 

@@ -49,7 +49,8 @@ class Site:
         return task
 
     def snapshots(self, name: str) -> list[dict]:
-        return list(map(json.loads, self.m1.shoal("volume", "backups", "--format", "json", name).stdout.splitlines()))
+        listed = map(json.loads, self.m1.shoal("volume", "backups", "--format", "json", name).stdout.splitlines())
+        return [each for each in listed if not each["Pool"]]
 
 
 @pytest.fixture(scope="module")

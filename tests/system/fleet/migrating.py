@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from tests import standby_switch
 from tests.system.fleet.hosts import Hosts
 from tests.waiting import wait_for
 
@@ -18,7 +19,10 @@ chmod +x /tmp/cgi-bin/add; exec httpd -f -p 80 -h /tmp"""
 
 
 def migrate(hosts: Hosts, *words: str, fails: bool = False) -> str:
-    return hosts.laptop.shoal("migrate", *words, fails=fails)
+    said = hosts.laptop.shoal("migrate", *words, fails=fails)
+    if standby_switch.IS_ON and words[0] == "prepare" and not fails:
+        hosts["p1"].run("shoal swarm update --standby")
+    return said
 
 
 def wait_in_docker(hosts: Hosts, name: str, replicas: str) -> None:

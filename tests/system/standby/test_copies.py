@@ -88,7 +88,7 @@ def test_data_enters_the_pool_survives_its_host_and_leaves_the_pool(tmp_path: Pa
         home_of(lab, manager, "shop_db")
         assert (rows(manager), filesystems(manager)) == ({"a"}, {BTRFS})
         copy = wait_for_copy(manager, home, write(manager, "b"), volumes=3)
-        assert not findings(manager)
+        assert findings(manager).keys() == {"pooled-folders"}
         assert (
             f"loses up to 15 s of writes: it fails over to {copy['Standby']}"
             in manager.shoal("status", "--what-if").stdout

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from shoal.lab.node import LabNode
+from tests import standby_switch
 from tests.system.lab import running_lab
 from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
 from tests.system.swarm import get
@@ -40,8 +41,13 @@ def test_a_task_waits_for_older_or_emptied_data_until_it_is_back_or_accepted() -
         data, older, newer = files_of(m1), m1.data_root / "older", m1.data_root / "newer"
         subprocess.run(["cp", "-a", data, older], check=True)
         stop_db(m1)
-        data.rename(newer)
-        older.rename(data)
+        if standby_switch.IS_ON:
+            # a mount can't be renamed
+            subprocess.run(["cp", "-a", data, newer], check=True)
+            subprocess.run(["cp", "-aT", older, data], check=True)
+        else:
+            data.rename(newer)
+            older.rename(data)
         start_db(m1)
         wait_for(lambda: "has gone back in time" in alarms(m1), "the older copy is reported")
         subprocess.run(["cp", "-aT", newer, data], check=True)
@@ -76,6 +82,8 @@ def test_an_upgrade_restarts_nothing_and_alarms_nobody(tmp_path: Path) -> None:
             assert (task_of(m1)["ID"], alarms(m1)) == (before["ID"], "")
             m1.shoal("volume", "move", "data", target.name)
             assert not alarms(m1)
+        if standby_switch.IS_ON:
+            return  # nobody can replace a pooled volume's directory
         stop_db(m1)
         shutil.rmtree(files_of(m3))
         files_of(m3).mkdir()

@@ -16,14 +16,18 @@ from shoal.agent.monitoring import LeaderLink
 from shoal.agent.streams.handlers import handler_table
 from shoal.agent.volumes.pieces import Receive
 from shoal.core.containers.volume import data_of
+from shoal.core.services.data_sources import is_folder
 from shoal.errors import Conflict, NotFound, Unavailable
 from shoal.model.backups import STOP, Snapshot
 from shoal.model.base import Done, replace
 from shoal.model.containers.volume import VolumeRequest
 from shoal.model.volumes import calls
+from shoal.model.volumes.pool_calls import PoolCall
 from shoal.rpc.relay import NodeEnd
 from tests.sim.cluster.engine import Run
 from tests.sim.cluster.host import Host
+from tests.sim.cluster.light.pieces import exchange
+from tests.sim.cluster.light.pool import Pool, PoolDisk
 
 ERROR_SHARE = 0.03
 
@@ -42,6 +46,7 @@ class Volumes:
         self._host, self._daemon_type = host, daemon_type or Daemon
         self.rows: dict[str, list[int]] = {}
         self.origins: dict[str, str] = {}
+        self.pool = PoolDisk()
         stamps = self.stamps = host.engine.volumes.stamps
         stamps.daemon_id = host.name
         stamps.exists = lambda name: name in host.engine.volumes._records or name in self.rows
@@ -56,7 +61,13 @@ class Volumes:
 
     def lose(self, *names: str) -> None:
         for name in names:
-            for table in (self._host.engine.volumes._records, self.rows, self.origins, self.stamps.marks):
+            for table in (
+                self._host.engine.volumes._records,
+                self.rows,
+                self.origins,
+                self.stamps.marks,
+                self.pool.stacks,
+            ):
                 table.pop(name, None)
 
     def equip(self, agent: Agent, _link: LeaderLink) -> None:
@@ -71,6 +82,7 @@ class Daemon:
         self._parts = agent._worker._parts
         self._copies: dict[str, dict[str, list[int]]] = {}
         self._filled: set[str] = set()
+        self._pool = Pool(host, self, self._parts)
 
     async def handle(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> None:
         if isinstance(call, calls.OfferLeases):
@@ -78,6 +90,9 @@ class Daemon:
             return
         if isinstance(call, calls.LookAtData):
             await end.send(await self._parts.stamps.sight(call))
+            return
+        if isinstance(call, PoolCall):
+            await self._pool.handle(end, receive, call)
             return
         await self._work(0.3)
         may_fail = not isinstance(call, calls.DiscardCopies | calls.RetireVolumes)
@@ -129,6 +144,7 @@ class Daemon:
     async def _adopt_copies(self, call: calls.AdoptCopies, *_: object) -> None:
         async with self._parts.gates.replacing(call.volumes):
             await self._replace_with(call)
+            self._pool.adopt(call)
         await self._parts.stamps.note_arrival(call.volumes)
 
     async def _replace_with(self, call: calls.AdoptCopies) -> None:
@@ -139,7 +155,8 @@ class Daemon:
             if call.move_id not in self._copies or (self._has(name) and not call.replaces):
                 raise Conflict("the copy is gone, or its name is taken")
             self._refuse_writers(name)
-            await host.engine.volumes.create(VolumeRequest(name=name))
+            if not is_folder(name):
+                await host.engine.volumes.create(VolumeRequest(name=name))
             host.volumes.rows[name], host.volumes.origins[name] = self._copies[call.move_id][name], call.move_id
             self._agent.report_description()
         self._copies.pop(call.move_id, None)
@@ -218,15 +235,3 @@ class Daemon:
     async def _fetch_snapshot(self, call: calls.FetchSnapshot, *_: object) -> None:
         await self._work(3.0)
         self._copies.setdefault(call.move_id, {})[call.volume] = self._world.repository.rows_of(call.snapshot_id)
-
-
-async def exchange(end: NodeEnd, receive: Receive, data: bytes) -> bytes:
-    """Be one side of a run of rsync; return what the other has sent."""
-    for piece in (data, b""):
-        await end.send(calls.CopyPiece(data=piece))
-    frames = []
-    while len(frames) < 4:
-        frames.append(frame := await receive())
-        if isinstance(frame, calls.CopyPiece):
-            await end.send(calls.CopyPieceTaken())
-    return b"".join(each.data for each in frames if isinstance(each, calls.CopyPiece))
