@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.agent.standby.pooling import MAX_ADMITTED_BYTES
 from shoal.lab.node import LabNode
 from tests.system.lab import running_lab
 from tests.system.standby.copies import findings, home_of, needs_btrfs, wait_for_copy, wait_until_down
@@ -18,6 +19,7 @@ from tests.waiting import wait_for
 pytestmark = [pytest.mark.root, needs_btrfs]
 SERVER = "restart: always, stop_signal: SIGKILL, command: sleep 9999"
 QUICK = "update_config: {monitor: 100ms}"
+BTRFS = "9123683e"
 
 
 def deploy(
@@ -171,3 +173,21 @@ def test_a_pooled_volume_follows_the_files_of_its_image(tmp_path: Path) -> None:
         wait_for(lambda: "one.js" not in inside(m1, "shop_web", "ls /static"), "the old script has gone", 60)
         assert inside(m1, "shop_web", "ls -A /static").split() == ["site.css", "two.js"]
         assert [each.read_text() for each in m1.data_root.glob("volumes/shop_static/dropped/*/one.js")] == ["one\n"]
+
+
+def test_large_data_enters_the_pool_while_its_first_task_runs() -> None:
+    with running_lab(1, 0) as lab:
+        m1 = lab.node("m1")
+        m1.shoal("swarm", "update", "--standby")
+        filling = f"head -c {MAX_ADMITTED_BYTES + 1} /dev/zero >/data/large"
+        m1.docker("run", "--rm", "--volume", "data:/data", "busybox", "sh", "-c", filling)
+        noting = "stat -f -c %t /data >>/data/starts; exec sleep 9999"
+        flags = ("--detach", "--no-resolve-image", "--stop-signal=SIGKILL", "--mount=src=data,dst=/data")
+        m1.shoal("service", "create", *flags, "--name=db", "busybox", "sh", "-c", noting)
+        starts = m1.data_root / "volumes/data/_data/starts"
+
+        def filesystems() -> list[str]:
+            return m1.execute("cat", str(starts), check=False).stdout.split()
+
+        wait_for(lambda: BTRFS in filesystems(), "it runs in the pool", 180)
+        assert [each == BTRFS for each in filesystems()] == [False, True]

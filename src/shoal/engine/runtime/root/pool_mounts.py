@@ -3,8 +3,8 @@
 Without a pool, they would see a plain directory there. But a mount that is made after a container's start doesn't reach
 it, or reaches it writable. So it is put into the container's namespace, as read-only as the folder above it.
 
-Nothing has to be taken back: such a mount follows its stub through renames, and the kernel drops it with the stub.
-Blocking; called in threads.
+Nothing has to be taken back: such a mount follows its stub through renames, and the kernel drops it with the stub
+(since Linux 3.18). Blocking; called in threads.
 """
 
 from __future__ import annotations
