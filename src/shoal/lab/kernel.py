@@ -19,6 +19,7 @@ from pathlib import Path
 
 from shoal.errors import ShoalError
 from shoal.lab.plan import PREFIX, Cut, cut_rules, hardware_address, namespace_of
+from shoal.lib.mounts import parse_mountinfo, read_mountinfo
 
 NAMESPACES = Path("/run/netns")
 CGROUPS = Path("/sys/fs/cgroup")
@@ -181,8 +182,7 @@ def is_mounted(path: Path) -> bool:
 
 def unmount_under(root: Path, keep: Path | None = None) -> None:
     """Unmount everything at and below a path except `keep`, the innermost mounts first."""
-    mounts = [line.split() for line in Path("/proc/self/mountinfo").read_text().splitlines()]
-    devices_and_points = [(mount[2], mount[4]) for mount in mounts]
+    devices_and_points = [(mount.device, mount.place) for mount in parse_mountinfo(read_mountinfo())]
     inside = [(device, point) for device, point in devices_and_points if f"{point}/".startswith(f"{root}/")]
     # a node's pool is also mounted at the folders of projects, which are elsewhere
     pools = {device for device, point in inside if point.endswith("/pool/mount")}
