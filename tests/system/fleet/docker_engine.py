@@ -51,6 +51,7 @@ tar -cC image . | docker import - busybox
 def docker_programs() -> Path:
     folder = REPOSITORY / ".cache" / "docker-engine"
     if not folder.exists():
+        folder.parent.mkdir(exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
             subprocess.run(["sh", "-ec", UNPACK], cwd=scratch, check=True)
             # another process may have been faster
