@@ -36,7 +36,6 @@ from shoal.daemon.swarm.node_runtime import NodeRuntime
 from shoal.daemon.swarm.subnet_claims import SubnetClaims
 from shoal.engine.engine import RuncEngine
 from shoal.engine.images.registry.hosts import TransferLimits
-from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.runtime.apparmor import with_apparmor
 from shoal.engine.runtime.host import Host, read_host
 from shoal.engine.runtime.root.resolv_conf import HOST_FILE
@@ -96,10 +95,9 @@ class SwarmNode:
             will_restart=will_restart,
         )
         self._set_registries(settings)
-        self._engine.local_images.make_way = partial(make_way, PoolPlaces(settings.data_root))
-        self._disk = DiskWatch(
-            settings.data_root, settings.images, settings.exec_root, self._engine.list, self._make_room
-        )
+        self._engine.local_images.make_way = partial(make_way, self._engine.volumes.pool)
+        roots = (settings.data_root, settings.images, settings.exec_root)
+        self._disk = DiskWatch(*roots, self._engine.list, self._make_room, self._engine.volumes.pool)
         self._watching: list[asyncio.Task[None]] = []
         self._make_networks(settings, daemon_id)
         self._builder = Builder(

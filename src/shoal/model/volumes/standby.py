@@ -63,6 +63,7 @@ class NodePool(Struct):
         error: why the pool can't be used.
         move_errors: by volume or folder, why it couldn't enter or leave the pool.
         with_subvolumes: the volumes and folders in which a task has made a subvolume, which snapshots leave out.
+        unchanged_files: the single files that are as a project has sent them, and so need no copy.
     """
 
     stacks: dict[str, str] = {}
@@ -70,6 +71,7 @@ class NodePool(Struct):
     is_short_of_space: bool = False
     move_errors: dict[str, str] = {}
     with_subvolumes: tuple[str, ...] = ()
+    unchanged_files: tuple[str, ...] = ()
 
 
 class Standby(Struct):
