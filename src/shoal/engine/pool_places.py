@@ -19,7 +19,7 @@ import structlog
 
 from shoal.errors import Conflict
 from shoal.language.host_paths import is_within
-from shoal.lib.disk import syscalls
+from shoal.lib.disk import btrfs, syscalls
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import sync_directory, write_atomically
 from shoal.lib.mounts import mount_roots, mounts_below, read_mountinfo
@@ -34,32 +34,43 @@ UNFINISHED = ".unfinished"
 _ENTRY = re.compile(rf"{LIVE}/stack-[^/]*/[0-9a-f]{{32}}")
 
 
-def pooled_mounts() -> Mapping[Path, str]:
-    """Return the entries of pools that are mounted, by their places."""
-    return _pooled_mounts_in(read_mountinfo())
+def mounted_entry(place: Path) -> str:
+    """Return the entry of a pool that is mounted at a path without links; empty if there is none.
+
+    This asks the directory itself, since the table of mounts grows with every volume.
+    """
+    try:
+        if place.lstat().st_dev == place.parent.lstat().st_dev or not syscalls.is_btrfs(place):
+            return ""
+        path = btrfs.path_in_subvolume(place)
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        return ""
+    return _entry_of(f"/{LIVE}/{path}")
+
+
+def _entry_of(path_in_pool: str) -> str:
+    entry = path_in_pool.removeprefix("/").removesuffix(f"/{DATA}")
+    return entry if _ENTRY.fullmatch(entry) else ""
 
 
 @lru_cache(maxsize=1)
-def _pooled_mounts_in(mountinfo: str) -> Mapping[Path, str]:
-    entries = {}
-    for place, root in mount_roots(mountinfo, "btrfs").items():
-        entry = root.removeprefix("/").removesuffix(f"/{DATA}")
-        if _ENTRY.fullmatch(entry):
-            entries[place] = entry
-    return entries
+def _pooled_mounts(mountinfo: str) -> Mapping[str, str]:
+    """Return the entries of all pools that are mounted, by their places."""
+    entries = {place: _entry_of(root) for place, root in mount_roots(mountinfo, "btrfs").items()}
+    return {place: entry for place, entry in entries.items() if entry}
 
 
 @lru_cache(maxsize=1)
-def _mounted_of(pool_mount: Path, mountinfo: str) -> Mapping[Path, str]:
-    own = {f"{LIVE}/{entry.parent.name}/{entry.name}" for entry in pool_mount.glob(f"{LIVE}/*/*")}
-    return {place: entry for place, entry in _pooled_mounts_in(mountinfo).items() if entry in own}
+def _mounted_of(pool_mount: Path, mountinfo: str) -> Mapping[str, str]:
+    stacks = pool_mount.glob(f"{LIVE}/*/")
+    own = {f"{LIVE}/{stack.name}/{name}" for stack in stacks for name in os.listdir(stack)}  # noqa: PTH208 - for speed
+    return {place: entry for place, entry in _pooled_mounts(mountinfo).items() if entry in own}
 
 
 def foreign_mounts_below(directory: Path) -> list[Path]:
     """Return the mounts below a directory whose data is not in a pool."""
-    found = mounts_below(directory, read_mountinfo())
-    pooled = pooled_mounts() if found else {}
-    return [place for place in found if place not in pooled]
+    mountinfo = read_mountinfo()
+    return [place for place in mounts_below(directory, mountinfo) if str(place) not in _pooled_mounts(mountinfo)]
 
 
 class PoolPlaces:
@@ -86,9 +97,9 @@ class PoolPlaces:
 
     def entry_at(self, place: Path) -> str:
         """Return the entry that is mounted at a place, or that its stub names; empty if it isn't in a pool."""
-        return stub_entry(place) or pooled_mounts().get(place.resolve(), "")
+        return stub_entry(place) or mounted_entry(place.resolve())
 
-    def mounted(self) -> Mapping[Path, str]:
+    def mounted(self) -> Mapping[str, str]:
         """Return the entries of this pool that are mounted, by their places. The nodes of a lab see each other's."""
         return _mounted_of(self.mount, read_mountinfo())
 
@@ -115,7 +126,7 @@ class PoolPlaces:
             raise Conflict(f"the data of {place} is in the pool {self.image}, which isn't mounted: see shoal status")
 
     def detach(self, place: Path) -> None:
-        if place.resolve() in pooled_mounts():
+        if mounted_entry(place.resolve()):
             syscalls.unmount(place)
 
     def delete(self, place: Path) -> None:
@@ -130,11 +141,11 @@ class PoolPlaces:
 
     def delete_below(self, directory: Path) -> None:
         """Delete the data of the places in a directory that is about to be removed."""
-        if not self.exists:
+        if not self.exists or not directory.exists():
             return
         stubs = (file.parent for pattern in (DATA, f"*/{DATA}") for file in directory.glob(f"{pattern}/{STUB_FILE}"))
         real = str(directory.resolve())
-        mounted = (place for place in self.mounted() if is_within(str(place), real))
+        mounted = (Path(place) for place in self.mounted() if is_within(place, real))
         for place in [*stubs, *mounted]:
             self.delete(place)
 

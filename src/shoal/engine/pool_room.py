@@ -14,11 +14,12 @@ from shoal.lib.mounts import mount_roots, read_mountinfo
 def spare_in_pools(place: Path) -> int:
     """Return that for the filesystem of a place. The nodes of a lab have several pools on one. Raises OSError."""
     device, total_bytes = place.stat().st_dev, 0
-    for mount, root in mount_roots(read_mountinfo(), "btrfs").items():
+    roots = mount_roots(read_mountinfo(), "btrfs")
+    for mount in (Path(each) for each, root in roots.items() if root == "/"):
         pool = PoolPlaces(mount.parent.parent)
         # a pool may just be going
         with contextlib.suppress(OSError):
-            if root == "/" and mount == pool.mount and pool.image.stat().st_dev == device:
+            if mount == pool.mount and pool.image.stat().st_dev == device:
                 usage = shutil.disk_usage(mount)
                 total_bytes += spare_bytes(usage.total, usage.free)
     return total_bytes

@@ -47,10 +47,10 @@ def mounts_below(root: Path, mountinfo: str, filesystem: str = "") -> list[Path]
     return [Path(place) for place in reversed(places) if place.startswith(f"{root}/")]
 
 
-def mount_roots(mountinfo: str, filesystem: str) -> dict[Path, str]:
+def mount_roots(mountinfo: str, filesystem: str) -> dict[str, str]:
     """Return for each mount of a type which directory of its filesystem it shows."""
     lines = (line for line in mountinfo.split("\n") if line.partition(" - ")[2].startswith(f"{filesystem} "))
-    return {Path(_place(line)): line.split(" ")[3] for line in lines}
+    return {_place(line): line.split(" ")[3] for line in lines}
 
 
 def is_mounted_after(path: Path, other: Path, mountinfo: str) -> bool:
@@ -67,7 +67,8 @@ def filesystem_of(path: Path, mountinfo: str) -> str:
 
 
 def _mount_of(path: Path, mountinfo: str) -> str:
-    above = [line for line in mountinfo.split("\n") if line and path.is_relative_to(_place(line))]
+    places = {str(each) for each in (path, *path.parents)}
+    above = [line for line in mountinfo.split("\n") if line and _place(line) in places]
     # of mounts in the same place, the last one covers the others
     return max(reversed(above), key=lambda line: len(_place(line)), default="")
 
@@ -81,4 +82,4 @@ def _place(line: str) -> str:
 
 
 def _plain(path: str) -> str:
-    return _OCTAL.sub(lambda found: chr(int(found[1], 8)), path)
+    return _OCTAL.sub(lambda found: chr(int(found[1], 8)), path) if "\\" in path else path

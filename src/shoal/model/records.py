@@ -6,7 +6,9 @@ add one without a new feature level. Records are as private as secrets. They cau
 
 from __future__ import annotations
 
-from typing import Generic, Protocol, TypeVar
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Generic, Protocol, TypeVar, cast
 
 import msgspec
 
@@ -15,6 +17,15 @@ from shoal.model.base import Struct
 from shoal.model.objects import Record
 
 Value = TypeVar("Value", bound=Struct)
+
+
+# A node's report on its volumes is such a record, and most decisions about data read it.
+LARGE_BYTES, DECODED_RECORDS = 4096, 16
+
+
+@lru_cache(maxsize=DECODED_RECORDS)
+def _decoded(data: bytes, decode: Callable[[bytes], object]) -> object:
+    return decode(data)
 
 
 class RecordView(Protocol):
@@ -80,7 +91,12 @@ class RecordKind(Generic[Value]):
         return record.id[len(self.topic) + 1 :]
 
     def decode(self, record: Record) -> Value:
-        return msgspec.msgpack.decode(record.data, type=self._value_type)
+        if len(record.data) >= LARGE_BYTES:
+            return cast("Value", _decoded(record.data, self._decode))
+        return self._decode(record.data)
+
+    def _decode(self, data: bytes) -> Value:
+        return msgspec.msgpack.decode(data, type=self._value_type)
 
     def _id(self, key: str) -> str:
         return f"{self.topic}/{key}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shoal.core.standby.copies import choose_standby, possible_keys, services_of_copy, sources_to_copy, wanted_standby
 from shoal.core.standby.failover import Failover, plan_failovers
 from shoal.core.standby.findings import standby_findings
-from shoal.core.standby.pooling import wanted_in_pool
+from shoal.core.standby.pooling import yet_to_enter_pool
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import ManagerStatus
@@ -28,7 +28,7 @@ class StandbySwarm(DataSwarm):
         super().__init__(*specs, node_count=node_count)
         self.set_labels(standby="true")
         for node in list(self.view.nodes()):
-            self.set_pool(node.id, stacks=wanted_in_pool(self.view, node.id))
+            self.set_pool(node.id, stacks=yet_to_enter_pool(self.view, node.id))
         self.settle_standbys()
         self.home = self.places(specs[0].name)[0]
 

@@ -8,7 +8,7 @@ import pytest
 from shoal.core.data.volumes.moves.requests import plan_new_move
 from shoal.core.standby.failover import data_without_copy
 from shoal.core.standby.findings import protection_of
-from shoal.core.standby.pooling import pool_of, wanted_in_pool
+from shoal.core.standby.pooling import pool_of, yet_to_enter_pool
 from shoal.core.standby.waiting_services import waiting_services
 from shoal.model.base import replace
 from shoal.model.containers.project_files import LABEL_PREFIX, SentFiles
@@ -51,7 +51,7 @@ def fail_over(swarm: StandbySwarm) -> list[str]:
 @pytest.mark.parametrize("others", [("uploads",), ()], ids=["beside data", "alone"])
 def test_an_unchanged_file_needs_no_copy(others):
     swarm = shop(with_file("web", *others), with_file("worker"))
-    assert ENV not in wanted_in_pool(swarm.view, "n1")
+    assert ENV not in yet_to_enter_pool(swarm.view, "n1")
     assert (swarm.findings(), data_without_copy(swarm.view, "n1")) == ({}, [])
     assert waiting_services(swarm.view, swarm.view.services()) == {}
     target = protection_of(swarm.view, ENV, "n1", swarm.now_ns).standby

@@ -133,11 +133,7 @@ def test_containers_above_pooled_data_see_it_with_their_own_access(tmp_path: Pat
             assert able_to(containers, "touch /srv/wiki/pages/new") == {each for each in containers if "writer" in each}
 
         def wait_for_filesystem(*, is_pool: bool) -> None:
-            def is_there() -> bool:
-                mounted = m1.shoal("exec", "wiki_web", "cat", "/proc/mounts", check=False).stdout
-                return " /pages " in mounted and (" /pages btrfs " in mounted) == is_pool
-
-            wait_for(is_there, "the folder has moved", 120)
+            wait_for(lambda: is_pooled(m1, "wiki_web", "/pages") == is_pool, "the folder has moved", 120)
 
         containers = start_all("early")
         deploy(m1, tmp_path / "wiki", {"web": [f"{pages}:/pages"]})
@@ -157,6 +153,44 @@ def test_containers_above_pooled_data_see_it_with_their_own_access(tmp_path: Pat
         m1.shoal("swarm", "update", "--standby=false")
         wait_for_filesystem(is_pool=False)
         check(containers, "plain")
+
+
+def is_pooled(node: LabNode, service: str, target: str) -> bool | None:
+    """None while the service has no task."""
+    mounted = node.shoal("exec", service, "cat", "/proc/mounts", check=False).stdout
+    return f" {target} btrfs " in mounted if f" {target} " in mounted else None
+
+
+def test_nothing_is_lost_that_is_written_through_a_folder_above(tmp_path: Path) -> None:
+    pages = tmp_path / "wiki" / "pages"
+    writer = f"n=0; while :; do n=$((n + 1)); echo >/host{pages}/$n && echo $n; usleep 5000; done"
+    with running_lab(1, 0) as lab:
+        m1 = lab.node("m1")
+        deploy(m1, tmp_path / "wiki", {"web": [f"{pages}:/pages"]})
+        m1.docker("run", "-d", "--name", "writer", "-v", "/:/host", "busybox", "sh", "-c", writer)
+        for flag, is_wanted in (("--standby", True), ("--standby=false", False)):
+            m1.shoal("swarm", "update", flag)
+            wait_for(lambda: is_pooled(m1, "wiki_web", "/pages") == is_wanted, "the folder has moved", 120)  # noqa: B023
+        m1.docker("kill", "writer")
+        logs = m1.docker("logs", "writer")
+        assert not logs.stderr
+        assert logs.stdout
+        assert set(logs.stdout.split()) <= {each.name for each in pages.iterdir()}
+
+
+def test_a_file_that_is_open_through_a_folder_above_keeps_its_data_out_of_the_pool(tmp_path: Path) -> None:
+    pages = tmp_path / "wiki" / "pages"
+    with running_lab(1, 0) as lab:
+        m1 = lab.node("m1")
+        deploy(m1, tmp_path / "wiki", {"web": [f"{pages}:/pages"]})
+        script = f"exec sleep 9999 >>/host{pages}/log"
+        m1.docker("run", "-d", "--name", "logger", "-v", "/:/host", "busybox", "sh", "-c", script)
+        wait_for((pages / "log").exists, "the file is open", 30)
+        tasks = m1.docker("service", "ps", "-q", "wiki_web").stdout
+        m1.shoal("swarm", "update", "--standby")
+        reason = f"container logger has {pages}/log open"
+        wait_for(lambda: reason in m1.shoal("status", check=False).stdout, "status says why", 60)
+        assert m1.docker("service", "ps", "-q", "wiki_web").stdout == tasks
 
 
 def test_a_pooled_volume_follows_the_files_of_its_image(tmp_path: Path) -> None:

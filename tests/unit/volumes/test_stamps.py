@@ -179,7 +179,7 @@ def test_a_disk_that_is_not_mounted_is_noticed_without_attributes(host, monkeypa
 
     mounted = {host.path}
     monkeypatch.setattr(os, "setxattr", refuse)
-    monkeypatch.setattr(os.path, "ismount", mounted.__contains__)
+    monkeypatch.setattr(stamp_files, "_mount_points", lambda places: filter(mounted.__contains__, places))
     host.run_task()
     mounted.clear()
     assert not host.damage(), "its files have moved to another disk"

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from shoal.agent.node_parts import NodeParts
+from shoal.agent.volumes.pauses import paused
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, running_writers, without_writers
 from shoal.core.services.data_sources import is_folder
@@ -19,17 +21,13 @@ from shoal.engine.volumes.transfer.changes import usage_of
 from shoal.engine.volumes.transfer.programs import require
 from shoal.engine.volumes.transfer.rsync import passes_for
 from shoal.errors import Conflict, NotFound, ShoalError
-from shoal.lib.supervise import cancel_and_wait
-from shoal.lib.threads import in_own_thread, uninterrupted
+from shoal.lib.threads import in_own_thread
 from shoal.model.backups import PAUSE
-from shoal.model.containers.container import Container
 from shoal.model.volumes import calls
 from shoal.rpc.relay import NodeEnd
 
 # the longest that a backup keeps a service from working, besides the time that it takes to stop
 MAX_STILL_SECONDS = 300.0
-# The keeper ends a pause this long after the daemon last put that off.
-THAW_SECONDS = 10.0
 
 
 class ConsistentCopies:
@@ -96,31 +94,7 @@ class ConsistentCopies:
 
     @contextlib.asynccontextmanager
     async def _paused(self, names: Sequence[str]) -> AsyncIterator[None]:
-        deadlines = self._engine.deadlines
-
-        async def postpone_thaw(container: Container) -> None:
-            await deadlines.thaw_at(container.id, self._parts.clock.boot_seconds() + THAW_SECONDS)
-
-        async def keep_putting_off(container: Container) -> None:
-            while True:
-                await asyncio.sleep(THAW_SECONDS / 4)
-                await postpone_thaw(container)
-
-        async with contextlib.AsyncExitStack() as stack:
-            await stack.enter_async_context(self._parts.gates.holding(names))
-            # one that a user has paused stays so
-            for container in (each for each in running_writers(self._engine, names) if not each.state.paused):
-                await postpone_thaw(container)
-                stack.push_async_callback(lambda each: uninterrupted(self._resume(each)), container)
-                stack.push_async_callback(cancel_and_wait, asyncio.create_task(keep_putting_off(container)))
-                await uninterrupted(self._engine.changes.pause(container.id))
-            paused = {each.id for each in running_writers(self._engine, names)}
+        writers = partial(running_writers, self._engine, names)
+        async with self._parts.gates.holding(names), paused(self._engine, self._parts.clock, writers) as check_still:
             yield
-            writers = {each.id for each in running_writers(self._engine, names)}
-            if writers != paused or not all(map(deadlines.is_frozen, writers)):
-                raise Conflict("a container has gone on while its volume had to be still")
-
-    async def _resume(self, container: Container) -> None:
-        with contextlib.suppress(Conflict, NotFound):
-            await self._engine.changes.unpause(container.id)
-        await self._engine.deadlines.thaw_at(container.id, None)
+            check_still()

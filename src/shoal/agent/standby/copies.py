@@ -150,8 +150,7 @@ class StandbyCopies:
 
     async def keep_as_replaced(self, call: pool_calls.KeepAsReplaced) -> None:
         async with self._locks[standby_key(call.origin_id, call.stack)]:
-            snapshots = await in_own_thread(self.list)
-            copies = [each for each in snapshots if (each.origin_id, each.stack) == (call.origin_id, call.stack)]
+            copies = await in_own_thread(self._snapshots.list_of, call.origin_id, call.stack)
             if not copies or call.source not in copies[-1].sources:
                 return
             place_id, name = _new_id(), call.source
@@ -241,7 +240,7 @@ class StandbyCopies:
 
     def _keep_only_base(self, call: pool_calls.SendSnapshot) -> PoolSnapshot | None:
         """Return the snapshot that the standby node has too, if this one still has it."""
-        sent = [each for each in self.list() if (each.stack, each.origin_id, each.deployment) == (call.stack, "", 0)]
+        sent = [each for each in self._snapshots.list_of("", call.stack) if not each.deployment]
         for snapshot in sent:
             if snapshot.id != call.base_id:
                 self._remove(snapshot)
@@ -249,7 +248,7 @@ class StandbyCopies:
 
     def _keep_copy(self, snapshot: PoolSnapshot) -> None:
         key = standby_key(snapshot.origin_id, snapshot.stack)
-        earlier = [each for each in self._snapshots.list() if standby_key(each.origin_id, each.stack) == key]
+        earlier = self._snapshots.list_of(snapshot.origin_id, snapshot.stack)
         stored = next((each for each in earlier if each.id == snapshot.id), None)
         if stored is None and self._arrived_ids.get(key) != snapshot.id:
             raise NotFound(f"{socket.gethostname()} has lost the copy")

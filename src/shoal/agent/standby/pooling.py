@@ -14,6 +14,8 @@ from pathlib import Path
 import structlog
 
 from shoal.agent.node_parts import NodeParts
+from shoal.agent.standby.writers_above import refuse_open_files, writable_folders_above
+from shoal.agent.volumes.pauses import paused
 from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, users
@@ -91,10 +93,10 @@ class Pooling:
     def entries(self) -> dict[str, str]:
         """Return the entry of each volume and folder that is in the pool. Blocking."""
         mounted = self._places.mounted()
-        places = {volume.name: Path(volume.mountpoint) for volume in self._engine.volumes.local() if not volume.options}
-        places |= {folder: Path(folder) for folder in self._places.folders() if not _OLD_FOLDER.fullmatch(folder)}
+        places = {volume.name: volume.mountpoint for volume in self._engine.volumes.local() if not volume.options}
+        places |= {folder: folder for folder in self._places.folders() if not _OLD_FOLDER.fullmatch(folder)}
         # only a path with links has to be resolved
-        entries = {source: mounted.get(place) or mounted.get(place.resolve()) for source, place in places.items()}
+        entries = {source: mounted.get(at) or mounted.get(os.path.realpath(at)) for source, at in places.items()}
         return {source: entry for source, entry in entries.items() if entry}
 
     def stacks(self) -> dict[str, str]:
@@ -144,6 +146,8 @@ class Pooling:
                 if not relocation.passes.has_passed:
                     raise ShoalError(f"rsync failed: {flaws[-1]}")
                 await in_own_thread(flush, relocation.target)
+            # also now, so that no task is restarted in vain
+            await in_own_thread(self._refuse_open_files, relocations)
             await end.send(Done())
             if not isinstance(await receive(), pool_calls.FinishWithinNode):
                 raise InvalidArgument("a move within a node must be finished on its stream")
@@ -179,7 +183,7 @@ class Pooling:
         spare = [Path(folder) for folder in self._places.folders() if _OLD_FOLDER.fullmatch(folder)]
         if of_volumes:
             spare += [path / DATA for path, _ in (*staging_area.old_copies(), *staging_area.replaced_copies())]
-        for place in (each.resolve() for each in spare if each.resolve() in mounted):
+        for place in (each.resolve() for each in spare if str(each.resolve()) in mounted):
             async with self._leaving(place) as relocation:
                 await relocation.passes.to_directory(relocation.target, is_last=True)
                 await uninterrupted(in_own_thread(self._switch, relocation))
@@ -272,12 +276,28 @@ class Pooling:
     async def _finish(self, relocations: Mapping[str, _Relocation]) -> None:
         """Make the last pass and switch, while no task can start."""
         before = self._starts_of_users(relocations)
-        for source, relocation in relocations.items():
-            await relocation.passes.to_directory(relocation.target, is_last=True)
-            if self._running_users(relocations) or self._starts_of_users(relocations) - before:
-                raise Conflict("a container has used the data while it had to be still")
-            async with self._parts.stamps.unobserved(source):
-                await uninterrupted(in_own_thread(self._switch_source, source, relocation))
+        places = [relocation.place for relocation in relocations.values()]
+
+        def writers_above() -> list[Container]:
+            folders = writable_folders_above(self._engine, places)
+            return list({folder.container.id: folder.container for folder in folders}.values())
+
+        async with paused(self._engine, self._parts.clock, writers_above) as check_still:
+            await in_own_thread(self._refuse_open_files, relocations)
+            for source, relocation in relocations.items():
+                await relocation.passes.to_directory(relocation.target, is_last=True)
+                if self._running_users(relocations) or self._starts_of_users(relocations) - before:
+                    raise Conflict("a container has used the data while it had to be still")
+                check_still()
+                async with self._parts.stamps.unobserved(source):
+                    await uninterrupted(in_own_thread(self._switch_source, source, relocation))
+
+    def _refuse_open_files(self, relocations: Mapping[str, _Relocation]) -> None:
+        """The data's own users don't count: they are stopped."""
+        places = [relocation.place for relocation in relocations.values()]
+        user_ids = {each.id for each in users(self._engine, relocations)}
+        folders = writable_folders_above(self._engine, places)
+        refuse_open_files([each for each in folders if each.container.id not in user_ids], places)
 
     def _starts_of_users(self, sources: Collection[str]) -> set[int]:
         return {container.state.started_at_ns for container in users(self._engine, sources)} - {0}

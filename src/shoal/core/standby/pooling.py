@@ -73,7 +73,7 @@ def has_data_on(catalog: Catalog, sources: Sequence[str], node_id: str) -> bool:
     return any(data_on(catalog, (source,), node_id) for source in sources)
 
 
-def wanted_in_pool(view: SwarmView, node_id: str) -> dict[str, str]:
+def yet_to_enter_pool(view: SwarmView, node_id: str) -> dict[str, str]:
     """Return the data that slots have on a node and that has yet to enter its pool, each source with its stack."""
     catalog, wanted = Catalog(view), {}
     pool = pool_of(view, node_id)
@@ -90,7 +90,7 @@ def wanted_in_pool(view: SwarmView, node_id: str) -> dict[str, str]:
 
 def moves_within_node(view: SwarmView, node_id: str, *, is_leaving: bool) -> list[MoveWithinNode]:
     """Return what has yet to enter or to leave a node's pool. Each group of services restarts once."""
-    due = dict(pool_of(view, node_id).stacks) if is_leaving else wanted_in_pool(view, node_id)
+    due = dict(pool_of(view, node_id).stacks) if is_leaving else yet_to_enter_pool(view, node_id)
     moves = []
     while due:
         first = min(due)
@@ -111,7 +111,7 @@ def left_behind(view: SwarmView, node_id: str, sources: Iterable[str]) -> tuple[
 
 def is_left_behind(catalog: Catalog, source: str, node_id: str) -> bool:
     was_used = bool(catalog.firm_bindings_on(source, node_id))
-    return was_used and not data_on(catalog, (source,), node_id)
+    return was_used and not has_data_on(catalog, (source,), node_id)
 
 
 def outdated_folders(view: SwarmView, node_id: str) -> list[MoveWithinNode]:

@@ -184,9 +184,9 @@ class DiskWatch:
         pool = PoolPlaces(self._data_root)
         if not pool.exists:
             return list(places)
-        pooled = pool.mounted()
+        pooled = set(map(Path, pool.mounted()))
         real_places = {place: place.resolve() for place in places}
-        outside = (place for place, real in real_places.items() if pooled.keys().isdisjoint((real, *real.parents)))
+        outside = (place for place, real in real_places.items() if pooled.isdisjoint((real, *real.parents)))
         return [pool.mount, *outside]
 
 

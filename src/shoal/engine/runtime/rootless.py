@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
+import threading
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -37,12 +39,39 @@ def without_root(spec: dict[str, Any], id_count: int) -> dict[str, Any]:
     return spec
 
 
+class _MountNamespaces:
+    """The threads that ask at one time, as for each of many volumes, share one look at all processes."""
+
+    def __init__(self) -> None:
+        self._looking = threading.Lock()
+        self._looks = 0
+        self._by_pid: dict[int, str] = {}
+
+    def by_pid(self) -> Mapping[int, str]:
+        # a look that has begun already may miss a new process
+        earlier_looks = self._looks
+        with self._looking:
+            if self._looks == earlier_looks:
+                self._looks += 1
+                self._by_pid = _read_mount_namespaces()
+            return self._by_pid
+
+
+def _read_mount_namespaces() -> dict[int, str]:
+    namespaces = {}
+    # without pathlib, which would take most of the time
+    for pid in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208
+        with contextlib.suppress(OSError):
+            namespaces[int(pid)] = os.readlink(f"/proc/{pid}/ns/mnt")  # noqa: PTH115
+    return namespaces
+
+
+_MOUNT_NAMESPACES = _MountNamespaces()
+
+
 def pids_beside(first_pid: int) -> frozenset[int]:
     """Return a container's processes: those in the mount namespace of its first one. Blocking."""
-    namespaces = {}
-    for entry in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            namespaces[int(entry.name)] = (entry / "ns/mnt").readlink()
+    namespaces = _MOUNT_NAMESPACES.by_pid()
     return frozenset(pid for pid, namespace in namespaces.items() if namespace == namespaces.get(first_pid))
 
 

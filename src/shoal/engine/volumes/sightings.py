@@ -34,10 +34,10 @@ class _OpenFile(NamedTuple):
 
 def find_databases(root: Path, mounted_at: Sequence[tuple[int, str]], known: Sighting, is_thorough: bool) -> Sighting:
     """Look where something was found before, at open files, and at the upper directories, or all if `is_thorough`."""
-    open_paths = sorted({each.path for each in _open_files(mounted_at)})[:MAX_ENTRIES_PER_DIRECTORY]
+    opened = open_paths(mounted_at)[:MAX_ENTRIES_PER_DIRECTORY]
     known_file = os.fsdecode(known.database_file)
-    files = [path for path in (known_file, *open_paths) if path and _is_database(root, path)]
-    hints = {os.fsdecode(known.server_directory), *(str(Path(path).parent) for path in open_paths)} - {""}
+    files = [path for path in (known_file, *opened) if path and _is_database(root, path)]
+    hints = {os.fsdecode(known.server_directory), *(str(Path(path).parent) for path in opened)} - {""}
     listings = chain(((each, _entries(root, each, None)) for each in sorted(hints)), _walk(root, is_thorough))
     for directory, entries in listings:
         if is_server_directory(entries):
@@ -47,6 +47,11 @@ def find_databases(root: Path, mounted_at: Sequence[tuple[int, str]], known: Sig
             names = (name for name in names if is_thorough or may_be_database_file(name))
             files = [path for name in names if _is_database(root, path := f"{directory}/{name}")]
     return Sighting(database_file=os.fsencode(files[0]) if files else b"")
+
+
+def open_paths(mounted_at: Sequence[tuple[int, str]]) -> list[str]:
+    """Return what containers have open in a mount, relative to that."""
+    return sorted({each.path for each in _open_files(mounted_at)})
 
 
 def held_locks(mounted_at: Sequence[tuple[int, str]]) -> frozenset[str]:

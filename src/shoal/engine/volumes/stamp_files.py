@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.core.services.data_sources import is_folder
-from shoal.engine.pool_places import pooled_mounts, stub_entry
+from shoal.engine.pool_places import mounted_entry, stub_entry
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.engine.volumes.sightings import find_databases, held_locks
 from shoal.lib.disk import syscalls
@@ -68,9 +68,9 @@ class StampFiles:
         path, volumes_root = self._path(source), self._volumes.copies_root.parent
         # the disk of a volume that was removed is still mounted
         real = Path(os.path.realpath(path or volumes_root))
-        pooled, places = pooled_mounts(), (real, *real.parents)
+        places = (real, *real.parents)
         found = Directory(
-            mount_points=tuple(str(each) for each in places if os.path.ismount(each) and each not in pooled),
+            mount_points=tuple(str(each) for each in _mount_points(places) if not mounted_entry(each)),
             is_stub=any(map(stub_entry, places)),
         )
         if path is None or not path.is_dir():
@@ -123,6 +123,21 @@ class StampFiles:
         if {"bind", "rbind"}.intersection(options.get("o", "").split(",")):
             return Path(options["device"])
         return None if options else self._volumes.path(source)
+
+
+def _mount_points(places: Sequence[Path]) -> Iterator[Path]:
+    """Like `ismount`, which would resolve each of these paths again. They lead upwards, and end with the root."""
+    devices = list(map(_device_of, places))
+    for place, device, device_above in zip(places, devices, [*devices[1:], None], strict=True):
+        if device is not None and device != device_above:
+            yield place
+
+
+def _device_of(path: Path) -> int | None:
+    try:
+        return path.lstat().st_dev
+    except OSError:
+        return None
 
 
 def _read_mark(directory: Path | int) -> tuple[str, int]:

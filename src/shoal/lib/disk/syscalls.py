@@ -42,6 +42,7 @@ _MOUNT_SETATTR = 442  # since Linux 5.12
 _MOUNT_ATTR_RDONLY = 1
 _AT_EMPTY_PATH = 0x1000
 TMPFS_MAGIC = 0x01021994
+_BTRFS_MAGIC = 0x9123683E
 _PROC_MAGIC = 0x9FA0
 _SYSFS_MAGIC = 0x62656572
 _OPENAT2 = 437
@@ -260,6 +261,10 @@ class _StatFs(ctypes.Structure):
 def is_tmpfs(path: Path) -> bool:
     """Whether `path` is on a tmpfs or ramfs, whose contents reach a disk only through swap."""
     return _filesystem_of(path) == TMPFS_MAGIC
+
+
+def is_btrfs(path: Path) -> bool:
+    return _filesystem_of(path) == _BTRFS_MAGIC
 
 
 def is_kernel_view(path: Path) -> bool:

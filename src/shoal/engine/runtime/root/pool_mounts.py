@@ -62,7 +62,7 @@ def _has_host_folder(container: Container, has_options: Callable[[str], bool]) -
 
 
 def _covered_directories(pool: PoolPlaces) -> Iterator[_Covered]:
-    places = {str(place) for place in (*pool.mounted(), pool.mount.resolve())}
+    places = {*pool.mounted(), str(pool.mount.resolve())}
     mounts = {each.id: each for each in parse_mountinfo(read_mountinfo())}
     for mount in mounts.values():
         if mount.place in places and (parent := mounts.get(mount.parent_id)) is not None:

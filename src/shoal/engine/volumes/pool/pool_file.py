@@ -26,13 +26,13 @@ from shoal.core.standby.space import (
     shrinkage_bytes,
 )
 from shoal.engine.pool_places import LIVE, PoolPlaces
-from shoal.engine.volumes.pool.btrfs import allocation_of, device_of
 from shoal.engine.volumes.pool.freeze_order import LAST
 from shoal.engine.volumes.transfer.changes import flush
 from shoal.engine.volumes.transfer.programs import require
 from shoal.errors import Conflict
 from shoal.language.texts import size_text
 from shoal.lib.disk import syscalls
+from shoal.lib.disk.btrfs import allocation_of, device_of
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import sync_directory
 from shoal.lib.mounts import filesystem_of, read_mountinfo

@@ -3,34 +3,26 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import fcntl
-import os
 import secrets
 import socket
-import struct
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from urllib.parse import quote, unquote
 
 import msgspec
 
 from shoal.engine.pool_places import DATA, LIVE, PoolPlaces
-from shoal.engine.volumes.pool.btrfs import ask, directories_with_subvolumes
 from shoal.engine.volumes.pool.pool_file import run
 from shoal.engine.volumes.transfer.changes import flush
 from shoal.engine.volumes.transfer.programs import started
 from shoal.engine.volumes.transfer.rsync import Carry, carried_over
 from shoal.errors import Conflict, ShoalError
+from shoal.lib.disk import btrfs
 from shoal.lib.disk.set_aside import read_records
 from shoal.lib.files import write_atomically
 from shoal.model.volumes.standby import PoolSnapshot
 
-# BTRFS_IOC_GET_SUBVOL_INFO (Linux 4.18), the size of its answer, and where that has the last change's transaction
-_GET_SUBVOLUME_INFO, _INFO_BYTES, _CHANGE_OFFSET = 0x81F8943C, 504, 344
-# BTRFS_IOC_SNAP_CREATE_V2 (Linux 2.6.37), its arguments, and their flag BTRFS_SUBVOL_RDONLY
-_CREATE_SNAPSHOT, _SNAPSHOT_ARGUMENTS, _READ_ONLY = 0x50009417, struct.Struct("=q8xQ32x4040s"), 2
 MAX_FLUSHES, QUICK_FLUSH_SECONDS = 3, 0.05
 _STACK_PREFIX = "stack-"
 MAX_RECLAIM_SECONDS, RECLAIM_PAUSE_SECONDS = 20.0, 0.05
@@ -58,12 +50,19 @@ class PoolSnapshots:
 
     def list(self) -> tuple[PoolSnapshot, ...]:
         """Return the complete snapshots, oldest first."""
-        found = read_records(self._records.glob("*.json"), PoolSnapshot).values()
-        return tuple(sorted(found, key=lambda snapshot: snapshot.at_ns))
+        return _oldest_first(self._records.glob("*.json"))
+
+    def list_of(self, origin_id: str, stack: str) -> tuple[PoolSnapshot, ...]:
+        """Like `list`, for one stack of another node, or with an empty `origin_id` of this one."""
+        subvolumes = self._directory_of(origin_id, stack).glob("*")
+        return _oldest_first(self._records / f"{path.name}.json" for path in subvolumes)
 
     def path_of(self, snapshot: PoolSnapshot) -> Path:
-        origin = quote(snapshot.origin_id, safe="") or "own"
-        return self._mount / "snapshots" / f"{origin}-{_directory_name(snapshot.stack)}" / _checked_id(snapshot)
+        return self._directory_of(snapshot.origin_id, snapshot.stack) / _checked_id(snapshot)
+
+    def _directory_of(self, origin_id: str, stack: str) -> Path:
+        origin = quote(origin_id, safe="") or "own"
+        return self._mount / "snapshots" / f"{origin}-{_directory_name(stack)}"
 
     def data_of(self, snapshot: PoolSnapshot, source: str) -> Path:
         """Return the directory of a volume or folder in a snapshot. Another node may have put links into that."""
@@ -77,7 +76,7 @@ class PoolSnapshots:
         live = self.live(snapshot.stack)
         # writes to mapped memory only count once they are on the disk
         flush(live)
-        return _last_change(live) != _last_change(self.path_of(snapshot))
+        return btrfs.last_change(live) != btrfs.last_change(self.path_of(snapshot))
 
     def prepare(self, snapshot: PoolSnapshot) -> None:
         """Do what would prolong `take`, during which the writers stand still."""
@@ -92,7 +91,7 @@ class PoolSnapshots:
     def take(self, snapshot: PoolSnapshot, *, is_writable: bool = False) -> Path:
         """Make the subvolume of a snapshot, after `prepare`. It is only listed after `keep`."""
         path = self.path_of(snapshot)
-        _create_snapshot(self.live(snapshot.stack), path, is_writable)
+        btrfs.create_snapshot(self.live(snapshot.stack), path, is_writable=is_writable)
         return path
 
     def keep(self, snapshot: PoolSnapshot) -> None:
@@ -102,11 +101,11 @@ class PoolSnapshots:
     def remove(self, snapshot: PoolSnapshot) -> None:
         self._record_of(snapshot).unlink(missing_ok=True)
         if self.path_of(snapshot).exists():
-            run("btrfs", "subvolume", "delete", self.path_of(snapshot))
+            _delete(self.path_of(snapshot))
 
     def discard(self, path: Path) -> None:
         """Remove a snapshot that has no record, and free its space."""
-        run("btrfs", "subvolume", "delete", path)
+        _delete(path)
         self.reclaim()
 
     def reclaim(self) -> None:
@@ -125,7 +124,7 @@ class PoolSnapshots:
         return {
             f"{LIVE}/{live.name}/{directory.parts[0]}"
             for live in (self._mount / LIVE).iterdir()
-            for directory in directories_with_subvolumes(live)
+            for directory in btrfs.directories_with_subvolumes(live)
             if directory.parts
         }
 
@@ -134,7 +133,7 @@ class PoolSnapshots:
         for path in sorted(self._mount.glob("snapshots/*/*")):
             # in this order, since a snapshot is in use until it has its record
             if not is_in_use(path.name) and not (self._records / f"{path.name}.json").exists():
-                run("btrfs", "subvolume", "delete", path)
+                _delete(path)
 
     async def send(self, snapshot: PoolSnapshot, base: PoolSnapshot | None, carry: Carry) -> None:
         parent = ["-p", str(self.path_of(base))] if base is not None else []
@@ -160,6 +159,11 @@ class PoolSnapshots:
         return self._records / f"{_checked_id(snapshot)}.json"
 
 
+def _oldest_first(records: Iterable[Path]) -> tuple[PoolSnapshot, ...]:
+    found = read_records(records, PoolSnapshot).values()
+    return tuple(sorted(found, key=lambda snapshot: snapshot.at_ns))
+
+
 def _checked_id(snapshot: PoolSnapshot) -> str:
     if not (snapshot.id.isascii() and snapshot.id.isalnum()):
         raise Conflict("the id of a snapshot is invalid")
@@ -170,6 +174,13 @@ def _directory_name(stack: str) -> str:
     return _STACK_PREFIX + quote(stack, safe="")
 
 
+def _delete(subvolume: Path) -> None:
+    try:
+        btrfs.delete_subvolume(subvolume)
+    except OSError as error:
+        raise Conflict(f"a snapshot on {socket.gethostname()} can't be removed: {error}") from None
+
+
 def _ensure_subvolume(path: Path) -> None:
     try:
         if not path.exists():
@@ -178,25 +189,3 @@ def _ensure_subvolume(path: Path) -> None:
         # another thread may have been faster
         if not path.exists():
             raise
-
-
-@contextlib.contextmanager
-def _opened(directory: Path) -> Iterator[int]:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
-
-
-def _create_snapshot(subvolume: Path, path: Path, is_writable: bool) -> None:
-    """The start of the program `btrfs` would prolong the writers' pause."""
-    with _opened(subvolume) as source:
-        arguments = _SNAPSHOT_ARGUMENTS.pack(source, 0 if is_writable else _READ_ONLY, os.fsencode(path.name))
-        ask(path.parent, _CREATE_SNAPSHOT, bytearray(arguments))
-
-
-def _last_change(subvolume: Path) -> int:
-    with _opened(subvolume) as descriptor:
-        info = fcntl.ioctl(descriptor, _GET_SUBVOLUME_INFO, bytes(_INFO_BYTES))
-    return int(struct.unpack_from("=Q", info, _CHANGE_OFFSET)[0])

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.engine.pool_places import LIVE, PoolPlaces
-from shoal.engine.volumes.pool.btrfs import allocation_of
 from shoal.engine.volumes.pool.snapshots import PoolSnapshots
 from shoal.engine.volumes.transfer.changes import usage_of
+from shoal.lib.disk.btrfs import allocation_of
 
 
 class PoolUsage(NamedTuple):

@@ -16,7 +16,7 @@ from itertools import count
 from pathlib import Path
 
 from shoal.core.containers.volume import check_volume
-from shoal.engine.pool_places import foreign_mounts_below, pooled_mounts, stub_entry
+from shoal.engine.pool_places import foreign_mounts_below, mounted_entry, stub_entry
 from shoal.engine.volumes.transfer.changes import flush, usage_of
 from shoal.engine.volumes.transfer.staging import SPARE_BYTES, StagingArea
 from shoal.errors import Conflict
@@ -68,7 +68,7 @@ class HostFolders:
     def check_replaceable(self, source: str, *, must_be_empty: bool = False, allows_files: bool = False) -> None:
         """Raise Conflict unless a folder can be renamed, or doesn't exist."""
         path, obstacle = Path(source).resolve(), self.obstacle(source, allows_files)
-        if (path.is_mount() and path not in pooled_mounts()) or path in foreign_mounts_below(path.parent):
+        if (path.is_mount() and not mounted_entry(path)) or path in foreign_mounts_below(path.parent):
             obstacle = "it is a mount point, so keep the data in a folder inside it, or restore with --to"
         elif must_be_empty and not obstacle and _has_data(path):
             obstacle = "it has files already, so rename it if you don't need them"

@@ -126,7 +126,8 @@ def users_on(view: SwarmView, homes: Homes, node_id: str) -> Iterator[User]:
         for slot in sorted({*slots, *planned_slots(service)}):
             there = [task for task in slots.get(slot, ()) if task.node_id == node_id and may_be_running(task)]
             # during an update, a running task may mount other data than the service does
-            specs = [spec, *(view.revision_of(task).spec for task in there)]
+            running = (view.revision_of(task).spec for task in there)
+            specs = [spec, *(each for each in running if each != spec)]
             seen: set[str] = set()
             written: set[str] = set()
             for version in specs:

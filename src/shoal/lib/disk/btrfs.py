@@ -1,4 +1,4 @@
-"""Asks the kernel about a mounted btrfs, without starting a program. Blocking; raises OSError."""
+"""Reads and changes a mounted btrfs, without starting a program. Blocking; raises OSError."""
 
 from __future__ import annotations
 
@@ -18,9 +18,16 @@ _GET_ROOT_REFERENCES, _FIRST_REFERENCE_OFFSET, _REFERENCE_COUNT_OFFSET = 0xD0009
 _REFERENCE = struct.Struct("=QQ")
 # BTRFS_IOC_INO_LOOKUP: a subvolume and an inode, then the inode's path
 _LOOK_UP_INODE = 0xD0009412
+# BTRFS_IOC_GET_SUBVOL_INFO (Linux 4.18), the size of its answer, and where that has the name and the last change
+_GET_SUBVOLUME_INFO, _INFO_BYTES, _NAME, _CHANGE_OFFSET = 0x81F8943C, 504, slice(8, 264), 344
+# BTRFS_IOC_SNAP_CREATE_V2 (Linux 2.6.37), its arguments, and their flag BTRFS_SUBVOL_RDONLY
+_CREATE_SNAPSHOT, _SNAPSHOT_ARGUMENTS, _READ_ONLY = 0x50009417, struct.Struct("=q8xQ32x4040s"), 2
+# BTRFS_IOC_SNAP_DESTROY (Linux 2.6.32), and its arguments
+_DELETE_SUBVOLUME, _NAME_ARGUMENTS = 0x5000940F, struct.Struct("=8x4088s")
 _ARGUMENT_BYTES = 4096
 # files that are on the disk, on their way there, and still only in memory
 _USES_OF_DATA = ("bytes_used", "bytes_reserved", "bytes_may_use")
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -60,10 +67,43 @@ def directories_with_subvolumes(subvolume: Path) -> set[Path]:
     found = set()
     for number in range(answer[_REFERENCE_COUNT_OFFSET]):
         _, inode = _REFERENCE.unpack_from(answer, _FIRST_REFERENCE_OFFSET + number * _REFERENCE.size)
-        question = bytearray(_REFERENCE.pack(0, inode).ljust(_ARGUMENT_BYTES, b"\0"))
-        path = ask(subvolume, _LOOK_UP_INODE, question)[_REFERENCE.size :].partition(b"\0")[0]
-        found.add(Path(os.fsdecode(bytes(path))))
+        found.add(_path_of_inode(subvolume, inode))
     return found
+
+
+def path_in_subvolume(directory: Path) -> Path:
+    """Return the name of a directory's subvolume, followed by its path in that, wherever it is mounted."""
+    name = ask(directory, _GET_SUBVOLUME_INFO, bytearray(_INFO_BYTES))[_NAME]
+    return _text_of(name) / _path_of_inode(directory, directory.stat().st_ino)
+
+
+def _path_of_inode(directory: Path, inode: int) -> Path:
+    question = bytearray(_REFERENCE.pack(0, inode).ljust(_ARGUMENT_BYTES, b"\0"))
+    return Path(_text_of(ask(directory, _LOOK_UP_INODE, question)[_REFERENCE.size :]))
+
+
+def _text_of(field: bytearray) -> str:
+    return os.fsdecode(bytes(field.partition(b"\0")[0]))
+
+
+def last_change(subvolume: Path) -> int:
+    """Return the number of the last transaction that has changed a subvolume."""
+    info = ask(subvolume, _GET_SUBVOLUME_INFO, bytearray(_INFO_BYTES))
+    return int(struct.unpack_from("=Q", info, _CHANGE_OFFSET)[0])
+
+
+def create_snapshot(subvolume: Path, path: Path, *, is_writable: bool) -> None:
+    source = os.open(subvolume, _DIRECTORY_FLAGS)
+    try:
+        arguments = _SNAPSHOT_ARGUMENTS.pack(source, 0 if is_writable else _READ_ONLY, os.fsencode(path.name))
+        ask(path.parent, _CREATE_SNAPSHOT, bytearray(arguments))
+    finally:
+        os.close(source)
+
+
+def delete_subvolume(path: Path) -> None:
+    """The kernel frees its space later."""
+    ask(path.parent, _DELETE_SUBVOLUME, bytearray(_NAME_ARGUMENTS.pack(os.fsencode(path.name))))
 
 
 def _in_sysfs(mount: Path) -> Path:
@@ -73,7 +113,7 @@ def _in_sysfs(mount: Path) -> Path:
 
 def ask(directory: Path, request: int, argument: bytearray) -> bytearray:
     """Make an ioctl. With an argument of over 1 KB, `fcntl.ioctl` holds up all threads in Python 3.11 to 3.13."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    descriptor = os.open(directory, _DIRECTORY_FLAGS)
     try:
         memory = (ctypes.c_char * len(argument)).from_buffer(argument)
         if _libc.ioctl(descriptor, ctypes.c_ulong(request), memory) < 0:
