@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from shoal.lab.image import busybox_archive
 from tests.system.debian_images import DATABASE_PACKAGES, SEARCH_PATH, root_filesystem
 from tests.system.lab import running_lab
+from tests.system.registry import ImageDirectory, registry
 from tests.system.standby.copies import findings, home_of, needs_btrfs, running_tasks, wait_for_copy, wait_until_down
 from tests.system.swarm import get
 from tests.system.volumes.ledger import create_repository, listed
@@ -26,7 +28,7 @@ SNAPSHOTS = 25
 
 def deploy(manager, folder, check=True, **services):
     volumes = {mount.partition(":")[0]: {} for each in services.values() for mount in each.get("volumes", ())}
-    volumes = {name: {} for name in volumes if not name.startswith(".")}
+    volumes = {name: {} for name in volumes if not name.startswith((".", "/"))}
     (folder / "compose.yaml").write_text(json.dumps({"name": "shop", "services": services, "volumes": volumes}))
     return manager.shoal("deploy", "--resolve-image", "never", cwd=folder, check=check, timeout=300)
 
@@ -121,6 +123,52 @@ def test_each_update_has_a_snapshot_from_before_it_whoever_has_asked(tmp_path):
             ("before deployment 3", "second"),
         ]
         assert "missed-snapshot" not in findings(m1)
+
+
+def test_an_automatic_update_has_a_snapshot_from_before_it(tmp_path):
+    with running_lab(1, 0) as lab, registry(tmp_path, netns=lab.node("m1").namespace.name) as address:
+        m1, tag, directory = lab.node("m1"), f"{address}/wiki:stable", ImageDirectory(tmp_path / "layout")
+        pages = m1.data_root / "volumes/pages/_data/pages"
+
+        def publish(release):
+            config = {"Cmd": ["sh", "-c", f"echo {release} >/data/pages; exec sleep 1d"], "StopSignal": "SIGKILL"}
+            directory.push(directory.image([(busybox_archive(), "gzip")], config), tag, netns=m1.namespace.name)
+
+        m1.shoal("swarm", "update", "--standby")
+        publish("first")
+        m1.shoal("service", "create", "--name=wiki", "--auto-update=5s", "--mount=src=pages,dst=/data", tag)
+        publish("second")
+        wait_for(lambda: pages.read_text() == "second\n", "the new image runs", 60)
+        ((snapshot_id, _),) = snapshots(m1, "pages")
+        m1.shoal("volume", "restore", "--snapshot", snapshot_id, "--to", "look", "pages")
+        assert (m1.data_root / "volumes/look/_data/pages").read_text() == "first\n"
+
+
+def test_the_copy_of_a_dead_hosts_folder_stays_when_an_older_backup_is_restored(tmp_path):
+    (project := tmp_path / "project").mkdir()
+    (repository := tmp_path / "repository").mkdir()
+    folder = (srv := tmp_path / "srv") / "uploads"
+    srv.mkdir()
+    with running_lab(1, 1, private_folders=[srv]) as lab:
+        m1, w1 = lab.nodes
+        create_repository(m1, "backups", repository)
+        m1.shoal("swarm", "update", "--standby", "--backup-repository", "backups")
+        m1.docker("node", "update", "--availability", "pause", "m1")
+        deploy(m1, project, db=SERVER | {"volumes": [f"{folder}:/data"]})
+        m1.docker("node", "update", "--availability", "active", "m1")
+        m1.shoal("exec", "shop_db", "sh", "-c", "echo old >/data/rows")
+        m1.shoal("volume", "backup", str(folder), timeout=300)
+        m1.shoal("exec", "shop_db", "sh", "-c", "echo new >>/data/rows")
+        wait_for_copy(m1, w1, time.time_ns())
+        w1.kill()
+        wait_until_down(m1, w1)
+
+        (backup,) = (each for each in get(m1, f"/shoal/snapshots?volume={folder}") if not each["Pool"])
+        m1.shoal("volume", "restore", "--snapshot", backup["ID"], "--node", "m1", str(folder), timeout=300)
+        assert m1.shoal("exec", "shop_db", "cat", "/data/rows").stdout == "old\n"
+        wait_for(lambda: not any("standby" in each["Pool"] for each in get(m1, "/shoal/snapshots")), "no copy", 60)
+        seen_by_m1 = Path(f"/proc/{m1.pid}/root{srv}")
+        assert [path.read_text() for path in seen_by_m1.glob("uploads.old-*/rows")] == ["old\nnew\n"]
 
 
 def test_the_copy_of_a_dead_host_stays_when_an_older_backup_is_restored(tmp_path):
