@@ -550,7 +550,7 @@ class FakeEngine:
         """There are no files."""
         return ()
 
-    async def follow_image(self, mount: Mount, container: Container, *, is_overlapping: bool, is_in_use: bool) -> str:
+    async def follow_image(self, mount: Mount, container: Container) -> str:
         """There are no files."""
         return ""
 

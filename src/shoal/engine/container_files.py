@@ -167,15 +167,15 @@ class ContainerFiles:
         async with self._volumes.exclusively(mount.source) as data:
             return await shielded(in_own_thread(claim, data))
 
-    async def follow_image(self, mount: Mount, container: Container, *, is_overlapping: bool, is_in_use: bool) -> str:
-        """Give the untouched directories of a claimed volume a container's files; return one that stays hidden."""
+    async def follow_image(self, mount: Mount, container: Container) -> str:
+        """Give a claimed volume a container's files; return one that stays hidden."""
 
         def follow(data: Path) -> str:
             volume = FilledVolume(data, self._volumes.pool)
             if volume.is_up_to_date(container.image_id):
                 return ""
             tree = ImageTree(container.image_id, self._layers_of(container), mount.target)
-            return volume.follow(tree, is_overlapping=is_overlapping, is_in_use=is_in_use)
+            return volume.follow(tree)
 
         async with self._volumes.exclusively(mount.source) as data:
             return await shielded(in_own_thread(follow, data))

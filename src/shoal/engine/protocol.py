@@ -361,11 +361,10 @@ class Files(Protocol):
     async def claim_volume(self, mount: Mount, owner: str, containers: Sequence[Container]) -> tuple[str, ...]:
         """Let a local volume follow an owner's images if one of these has filled it; return all of its owners."""
 
-    async def follow_image(self, mount: Mount, container: Container, *, is_overlapping: bool, is_in_use: bool) -> str:
-        """Give the untouched directories of a claimed volume the files of a container's image. Raises OSError.
+    async def follow_image(self, mount: Mount, container: Container) -> str:
+        """Give a claimed volume the files of a container's image. Raises OSError.
 
-        Returns the path of a file that stays hidden, or nothing. `is_overlapping`: no file is removed yet.
-        `is_in_use`: a container can write there.
+        Returns the path of a file that stays hidden, or nothing.
         """
 
     async def differing_file(self, old: Container, new: Container, directory: str) -> str:

@@ -204,9 +204,7 @@ def test_a_pooled_volume_follows_the_files_of_its_image(tmp_path: Path) -> None:
             deploy(m1, tmp_path / "shop", {"web": ["static:/static"]}, image=f"shop:{name}")
             assert " /static btrfs " in inside(m1, "shop_web", "cat /proc/mounts")
             assert inside(m1, "shop_web", "cat /static/site.css") == f"{name}\n"
-        wait_for(lambda: "one.js" not in inside(m1, "shop_web", "ls /static"), "the old script has gone", 60)
-        assert inside(m1, "shop_web", "ls -A /static").split() == ["site.css", "two.js"]
-        assert [each.read_text() for each in m1.data_root.glob("volumes/shop_static/dropped/*/one.js")] == ["one\n"]
+        assert inside(m1, "shop_web", "ls -A /static").split() == ["one.js", "site.css", "two.js"]
 
 
 def test_large_data_enters_the_pool_while_its_first_task_runs() -> None:

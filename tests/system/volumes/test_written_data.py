@@ -82,11 +82,11 @@ def test_a_volume_has_the_files_of_the_release_that_serves(node, deploy, order):
         return {"app": app | {"volumes": ["data:/w"]}, "web": web | {"depends_on": ["app"]}}
 
     def await_files(number):
-        look = ("exec", f"{stack}_web", "sh", "-c", "cat /www/page /www/css/* /www/own/page")
-        wait_for(lambda: node.shoal(*look).stdout.split() == [number, number, "1"], f"the files of release {number}")
+        look = ("exec", f"{stack}_web", "sh", "-c", f"cat /www/page /www/css/{number} /www/own/page")
+        wait_for(lambda: node.shoal(*look).stdout.split() == [number, number, "own"], f"the files of release {number}")
 
     deploy(stack, **release("1"))
-    node.shoal("exec", f"{stack}_app.1", "touch", "/w/own/upload")
+    node.shoal("exec", f"{stack}_app.1", "sh", "-c", "touch /w/sitemap; echo own >/w/own/page")
     assert "hides the new image's files in /w, such as 'own/page'" in deploy(stack, **release("2"))
     await_files("2")
     node.shoal("service", "rollback", f"{stack}_app")

@@ -1,15 +1,19 @@
-"""The directories of a volume follow its image until a task changes them."""
+"""The files of a volume follow its image until a task changes them, and no image removes one."""
 
 import itertools
+import os
 import shutil
+from pathlib import PurePath
 
 import pytest
 
+from shoal.core.data.volumes.image_files import directory_mark_for
+from shoal.core.status.doctor.diagnosis import examine_dropped_files
 from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.volumes.image_files import FilledVolume, ImageTree
 
-ONE = {"index": "1", "css/a.css": "1", "css/old.css": "1", "gone/x": "1", "becomes-folder": "1", "db/app.db": "1"}
-TWO = {"index": "2", "css/a.css": "2", "new/deep/y": "2", "becomes-folder/z": "2", "db/app.db": "2"}
+ONE = {"index": "1", "css/a.css": "1", "css/old.css": "1", "gone/x": "1", "db/app.db": "1"}
+TWO = {"index": "2", "css/a.css": "2", "new/deep/y": "2", "db/app.db": "2"}
 SQLITE = "SQLite format 3\0"
 
 
@@ -27,7 +31,9 @@ class Site:
     def __init__(self, root, files):
         self._root, self._numbers, self.data = root, itertools.count(), root / "volume" / "_data"
         put(self.data, files)
-        self.volume().claim("app", self.image(files))
+        image = self.image(files)
+        self.volume().claim("app", image)
+        self.volume().follow(image)
 
     def volume(self):
         return FilledVolume(self.data, PoolPlaces(self.data.parent))
@@ -37,36 +43,50 @@ class Site:
         put(layer / "w", files)
         return ImageTree(layer.name, (layer,), "/w")
 
-    def follow(self, files, is_overlapping=False, is_in_use=False):
-        return self.volume().follow(self.image(files), is_overlapping=is_overlapping, is_in_use=is_in_use)
+    def follow(self, files):
+        return self.volume().follow(self.image(files))
 
 
-def test_a_release_and_its_rollback_bring_their_files(tmp_path):
+def test_a_release_and_its_rollback_bring_their_files_and_remove_none(tmp_path):
     site = Site(tmp_path, ONE)
     for files in (TWO, ONE, TWO):
-        assert (site.follow(files), files_in(site.data)) == ("", files)
-    assert not (site.data / "gone").exists()
+        assert (site.follow(files), files_in(site.data)) == ("", ONE | TWO | files)
 
 
-@pytest.mark.parametrize("name", ["db/app.db", "db/app.db-wal", None])
-def test_a_directory_that_a_task_has_changed_is_never_touched(tmp_path, name):
+def test_a_written_file_hides_nothing_else(tmp_path):
+    site, written = Site(tmp_path, ONE), {"sitemap.xml": "own", "css/own.css": "own"}
+    put(site.data, written)
+    assert (site.follow(TWO), files_in(site.data)) == ("", ONE | TWO | written)
+
+
+@pytest.mark.parametrize("name", ["css/a.css", "new/deep/y"], ids=["changed", "added"])
+def test_what_a_task_has_written_stays_and_is_named(tmp_path, name):
     site = Site(tmp_path, ONE)
-    if name:
-        put(site.data, {name: "commit"})
-    else:
-        (site.data / "db/app.db").unlink()
-    before = files_in(site.data / "db")
-    assert site.follow(TWO) == "db/app.db"
-    assert (files_in(site.data / "db"), files_in(site.data / "css")) == (before, {"a.css": "2"})
-    site.follow({"index": "3"})
-    assert files_in(site.data / "db") == before
+    put(site.data, {name: "own"})
+    for _ in range(2):
+        assert (site.follow(TWO), files_in(site.data)) == (name, ONE | TWO | {name: "own"})
+        site.follow(ONE)
 
 
-def test_a_task_s_own_directory_stays_inside_a_dropped_one(tmp_path):
+def test_what_a_task_has_removed_does_not_come_back(tmp_path):
     site = Site(tmp_path, ONE)
-    put(site.data, {"gone/uploads/photo": "own"})
+    (site.data / "index").unlink()
+    shutil.rmtree(site.data / "css")
+    assert site.follow(TWO) == "index"
+    assert {"index", "css/a.css"}.isdisjoint(files_in(site.data))
+
+
+def test_a_file_that_returns_to_the_image_is_replaced(tmp_path):
+    site = Site(tmp_path, ONE)
     site.follow(TWO)
-    assert files_in(site.data) == TWO | {"gone/uploads/photo": "own"}
+    assert site.follow({"gone/x": "3"}) == ""
+    assert files_in(site.data)["gone/x"] == "3"
+
+
+@pytest.mark.parametrize(("one", "two"), [("docs", "docs/index"), ("docs/index", "docs")])
+def test_a_file_and_a_directory_never_replace_each_other(tmp_path, one, two):
+    site = Site(tmp_path, {one: "1"})
+    assert (site.follow({two: "2"}), files_in(site.data)) == (two, {one: "1"})
 
 
 @pytest.mark.parametrize("is_on_another_node", [False, True])
@@ -82,43 +102,47 @@ def test_a_restored_volume_follows_the_present_image(tmp_path, is_on_another_nod
         (site.data.parent / "image-files.json").unlink()
         site.volume().claim("app", site.image(TWO))
     site.follow(TWO)
-    assert files_in(site.data) == TWO | {"db/app.db": "commit"}
+    assert files_in(site.data) == ONE | TWO | {"db/app.db": "commit"}
 
 
 @pytest.mark.parametrize("later", [{}, {".gitkeep": ""}, {"logo": "1"}])
-def test_uploads_that_an_image_has_brought_along_are_never_destroyed(tmp_path, later):
+def test_uploads_that_an_image_has_brought_along_stay(tmp_path, later):
     site = Site(tmp_path, {"2025/customer.jpg": "photo"})
     site.follow(later)
-    assert ("2025/customer.jpg" in files_in(site.data)) is ("logo" not in later)
-    assert "photo" in files_in(site.data.parent).values()
+    assert files_in(site.data) == {"2025/customer.jpg": "photo"} | later
 
 
-def test_a_program_whose_top_directory_stays_is_not_mixed_with_the_next(tmp_path):
-    one = {"wp-settings.php": "1", "wp-includes/old.php": "1"}
-    site = Site(tmp_path, one)
-    put(site.data, {".htaccess": "own"})
-    assert site.follow({"wp-settings.php": "2", "wp-includes/new.php": "2"}) == "wp-settings.php"
-    assert files_in(site.data) == one | {".htaccess": "own"}
+@pytest.mark.parametrize(
+    "database",
+    [{"db/app.db": f"{SQLITE}1"}, {"db/app.db-wal": "commit"}, {"db/PG_VERSION": "15"}],
+    ids=["unchanged", "log", "server"],
+)
+def test_a_directory_with_a_database_is_never_touched(tmp_path, database):
+    site = Site(tmp_path, ONE | {name: text for name, text in database.items() if name in ONE})
+    put(site.data, database)
+    before = files_in(site.data / "db")
+    assert site.follow(TWO | {"db/seed": "2", "db/base/1": "2"}) == "db/app.db"
+    assert (files_in(site.data / "db"), files_in(site.data)["index"]) == (before, "2")
 
 
-def test_dropped_files_stay_while_the_old_tasks_run(tmp_path):
-    site = Site(tmp_path, ONE)
-    site.follow({"css/a.css": "2"}, is_overlapping=True)
-    assert files_in(site.data) == ONE | {"css/a.css": "2"}
-    site.follow({"css/a.css": "2"})
-    assert files_in(site.data) == {"css/a.css": "2"}
+def test_a_snapshot_of_0_9_follows_by_the_marks_of_its_directories(tmp_path):
+    site = Site(tmp_path, TWO)
+    site.data.rename(tmp_path / "replaced")
+    put(site.data, {"index": "1"})
+    digests = site.image({"index": "1"}).digests()
+    os.setxattr(site.data, "user.shoal.image-files", directory_mark_for(".", digests["."]))
+    os.setxattr(site.data, "user.shoal.image", b"earlier")
+    assert (site.follow(TWO), files_in(site.data)) == ("", TWO)
 
 
-def test_a_database_is_not_replaced_under_its_server(tmp_path):
-    site = Site(tmp_path, {"app.db": f"{SQLITE}1", "pg/PG_VERSION": "15", "pg/base/1": "1"})
-    two = {"app.db": f"{SQLITE}2", "pg/PG_VERSION": "15", "pg/base/1": "2"}
-    assert site.follow(two, is_in_use=True) == "app.db"
-    site.follow(two)
-    assert files_in(site.data) == two | {"pg/base/1": "1"}
+def test_the_files_that_0_9_has_put_aside_are_named():
+    folders = map(PurePath, ("/data/volumes/static/dropped/1", "/data/volumes/static/dropped/2"))
+    (result,) = examine_dropped_files(folders)
+    assert result.text.endswith("put them in /data/volumes/static/dropped")
 
 
 @pytest.mark.parametrize("then", [ONE, TWO])
-@pytest.mark.parametrize("copies", range(5))
+@pytest.mark.parametrize("copies", range(4))
 def test_a_crash_in_the_middle_is_made_good(tmp_path, monkeypatch, copies, then):
     site, copy, count = Site(tmp_path, ONE), shutil.copyfile, itertools.count()
 
@@ -130,7 +154,8 @@ def test_a_crash_in_the_middle_is_made_good(tmp_path, monkeypatch, copies, then)
     monkeypatch.setattr(shutil, "copyfile", crash)
     with pytest.raises(OSError, match="no power"):
         site.follow(TWO)
-    assert (site.follow(then), files_in(site.data)) == ("", then)
+    assert site.follow(then) == ""
+    assert files_in(site.data).items() >= then.items()
 
 
 def test_no_link_in_the_volume_is_followed(tmp_path):

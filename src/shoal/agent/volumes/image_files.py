@@ -73,12 +73,7 @@ async def _follow(
     if not users:
         return ""
     newest, its_mount = max(users, key=lambda pair: (pair[0].config.release, pair[0].created_at_ns))
-    return await engine.files.follow_image(
-        its_mount,
-        newest,
-        is_overlapping=any(user.image_id != newest.image_id for user, _ in users),
-        is_in_use=any(mount.source in data_of(other.config, written=True) for other in running),
-    )
+    return await engine.files.follow_image(its_mount, newest)
 
 
 def _filled_mounts(container: Container) -> Iterator[Mount]:

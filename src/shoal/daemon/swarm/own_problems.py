@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from shoal.agent.monitoring import LeaderLink
-from shoal.core.status.doctor.diagnosis import examine_set_aside, examine_swarm
+from shoal.core.status.doctor.diagnosis import examine_dropped_files, examine_set_aside, examine_swarm
 from shoal.core.status.doctor.host_diagnosis import examine_host
 from shoal.core.status.doctor.problems import (
     closed_ports,
@@ -62,7 +62,8 @@ class OwnProblems:
         settings = self._settings
         helpers = examine_swarm(SwarmFacts(helpers=inspect_helpers(settings.exec_root, self._network.has_overlays)))
         aside = (each for root in (settings.data_root, settings.exec_root) for each in things_set_aside(root))
-        return list(host_problems((*examine_host(inspect_host()), *helpers, *examine_set_aside(aside))))
+        left = (*examine_set_aside(aside), *examine_dropped_files(settings.data_root.glob("volumes/*/dropped/[0-9]*")))
+        return list(host_problems((*examine_host(inspect_host()), *helpers, *left)))
 
     async def _closed_ports(self) -> list[Problem]:
         """Asks the kernel instead of connecting, so that applications log nothing."""

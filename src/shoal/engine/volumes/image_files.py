@@ -1,7 +1,7 @@
-"""Gives the untouched directories of a volume the files of an image (core/data/volumes/image_files.py). Blocking.
+"""Gives a volume the files of an image (core/data/volumes/image_files.py). Blocking.
 
-Each file is replaced by a rename, and the ledger names it before that. Containers may write to the volume meanwhile,
-so no symbolic link in it is followed.
+Each file is replaced by a rename, and has its mark before that. Containers may write to the volume meanwhile, so no
+symbolic link in it is followed.
 """
 
 from __future__ import annotations
@@ -12,28 +12,24 @@ import os
 import posixpath
 import shutil
 import stat
-import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 
 import msgspec
 
-from shoal.core.data.volumes.image_files import Files, Ledger, has_own_files, is_untouched, mark_for, wanted_files
-from shoal.core.project_files.databases import is_database_folder
+from shoal.core.data.volumes.image_files import Files, Ledger, Step, changed_names, directory_mark_for, step_for
+from shoal.core.project_files.databases import is_database_folder, may_be_database_file
 from shoal.engine.files.changes import merged_directories
 from shoal.engine.files.differences import Layers, entries_of, is_database, is_directory
 from shoal.engine.pool_places import PoolPlaces
-from shoal.engine.volumes.written_files import move_entry
 from shoal.lib.files import sync_directory, write_atomically
-from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
 
 # beside the volume's data, where no container sees them
-LEDGER_FILE, STAGED_FILE, DROPPED_FOLDER = "image-files.json", "image-file.staged", "dropped"
-DROPPED_KEPT_NS = 30 * 24 * 3600 * SECOND_NS
+LEDGER_FILE, STAGED_FILE = "image-files.json", "image-file.staged"
 ROOT = "."
-# On each directory, for what an image has put there. Unlike the ledger, it is a part of snapshots and copies.
-MARK_ATTRIBUTE = "user.shoal.image-files"
+# On each file, the digest with which an image has put it there. Unlike the ledger, it is a part of backups and copies.
+MARK_ATTRIBUTE, DIRECTORY_MARK_ATTRIBUTE = "user.shoal.image-file", "user.shoal.image-files"
 # on the top directory: the last image that it has followed, and the mounts whose images it follows
 IMAGE_ATTRIBUTE, OWNERS_ATTRIBUTE = "user.shoal.image", "user.shoal.image-owners"
 
@@ -69,8 +65,6 @@ class FilledVolume:
         # no rename leads into a place that is a mount
         self._data = pool.behind(place)
         self._ledger_file = place.parent / LEDGER_FILE
-        self._dropped_folder = place.parent / DROPPED_FOLDER
-        self._began_at_ns = time.time_ns()
         self.ledger = Ledger()
         # without a ledger, the volume is compared with the images again
         with contextlib.suppress(FileNotFoundError, msgspec.DecodeError):
@@ -92,43 +86,37 @@ class FilledVolume:
             self._save(owners=(owner,), directories=directories)
 
     def _marked_owners(self) -> list[str]:
-        try:
-            return os.fsdecode(os.getxattr(self._data, OWNERS_ATTRIBUTE)).split("\0")
-        except OSError:
-            return []
+        return _attribute_of(self._data, OWNERS_ATTRIBUTE).split("\0")
 
     def is_up_to_date(self, image_id: str) -> bool:
-        return self.ledger.image_id == image_id and self.ledger.inode == self._data.stat().st_ino
+        return self.ledger.image_id == image_id and self.ledger.marked_inode == self._data.stat().st_ino
 
     def _marked_directories(self) -> Iterator[tuple[str, dict[str, str]]]:
-        """Yield the directories that are as some image has left them, with their files."""
+        """Yield the directories that are as an image has left them under 0.9, with their files."""
         paths = [ROOT]
         for path in paths:
             with contextlib.suppress(OSError), self._opened(path) as folder:
-                mark = os.getxattr(folder, MARK_ATTRIBUTE)
+                mark = os.getxattr(folder, DIRECTORY_MARK_ATTRIBUTE)
                 entries = list(folder.iterdir())
                 paths += [_below(path, entry.name) for entry in entries if is_directory(entry)]
                 files = list(filter(_is_stored, entries))
                 if mark.startswith(b"%d " % len(files)):
                     found = {entry.name: _digest(entry) for entry in files}
-                    if mark == mark_for(path, found):
+                    if mark == directory_mark_for(path, found):
                         yield path, found
-
-    def _mark(self, path: str, files: Files, *, keeps_earlier: bool = False) -> None:
-        # some filesystems have no such attributes
-        with contextlib.suppress(OSError), self._opened(path) as folder:
-            os.setxattr(folder, MARK_ATTRIBUTE, mark_for(path, files), os.XATTR_CREATE if keeps_earlier else 0)
 
     def _take_stock(self, image_id: str) -> None:
         """Bring the ledger in line with a directory that is new to it, such as a restored one."""
-        directories = self.ledger.directories | dict(self._marked_directories())
-        with contextlib.suppress(OSError):
-            if os.getxattr(self._data, IMAGE_ATTRIBUTE).decode() != image_id:
-                # no task has removed these: a later image has added them
-                directories = {path: files for path, files in directories.items() if (self._data / path).is_dir()}
+        directories = dict(self._marked_directories())
+        restored_image_id = _attribute_of(self._data, IMAGE_ATTRIBUTE)
+        # otherwise no task has removed what the volume lacks of the ledger: another image has added that
+        if restored_image_id in ("", self.ledger.image_id or image_id):
+            directories = self.ledger.directories | directories
         for path, files in directories.items():
-            self._mark(path, files, keeps_earlier=True)
-        self._save(directories=directories, inode=self._data.stat().st_ino)
+            with contextlib.suppress(OSError), self._opened(path) as folder:
+                for name, digest in files.items():
+                    _mark(folder / name, digest)
+        self._save(directories=directories, marked_inode=self._data.stat().st_ino)
 
     def _has_any(self, path: str, files: Files) -> bool:
         with contextlib.suppress(OSError), self._opened(path) as folder:
@@ -136,108 +124,83 @@ class FilledVolume:
             return any(_digest(folder / name) == files[name] for name in present)
         return False
 
-    def follow(self, tree: ImageTree, *, is_overlapping: bool, is_in_use: bool) -> str:
-        """Return the path of a file that differs from the image's and stays, or nothing. Raises OSError.
-
-        `is_overlapping`: a task of another image still runs on the volume. `is_in_use`: some container can write there.
-        """
-        if self.ledger.inode != self._data.stat().st_ino:
+    def follow(self, tree: ImageTree) -> str:
+        """Return the path of a file that differs from the image's and stays, or nothing. Raises OSError."""
+        if self.ledger.marked_inode != self._data.stat().st_ino:
             self._take_stock(tree.image_id)
-        self._remove_old_dropped_files()
-        wanted, ledger = tree.digests(), self.ledger
-        if not has_own_files(wanted):
-            self._save(image_id=tree.image_id)
-            return ""
-        changes: dict[str, dict[str, str]] = {}
-        present: dict[str, dict[str, str]] = {}
-        hidden, left_behind = "", list[str]()
-        # a file and a directory can't both have a name
-        keeps_dropped = is_overlapping and not _has_changed_kinds(ledger.directories, wanted)
-        for path in sorted({*wanted, *ledger.directories, *ledger.pending}, key=_depth):
-            before, of_image = ledger.directories.get(path), wanted.get(path)
-            is_held = any(PurePosixPath(path).is_relative_to(each) for each in left_behind)
-            if (before == of_image or is_held) and path not in ledger.pending:
+        earlier, wanted = self.ledger.directories, tree.digests()
+        is_interrupted = self.ledger.is_changing
+        self._save(image_id="", is_changing=True)
+        hidden: list[str] = []
+        untouched: list[str] = []
+        for path in sorted(wanted, key=_depth):
+            # after a crash, any file may be that of a third image
+            names = changed_names({} if is_interrupted else earlier.get(path, {}), wanted[path])
+            if not names and path in earlier:
                 continue
-            found = self._untouched_files(path, of_image or {}, changes, is_in_use=is_in_use)
-            if found is not None:
-                present[path] = found
-                changes[path] = wanted_files(found, of_image or {}, is_overlapping=keeps_dropped)
-            elif differing := sorted((before or {}).items() ^ (of_image or {}).items()):
-                hidden = hidden or _below(path, differing[0][0])
-                # its files may be a program that needs those below it in their own version
-                left_behind += [path] if of_image is not None else []
-        self._save(image_id="", directories=ledger.directories | present, pending=changes)
-        dropped = [path for path, files in changes.items() if path not in wanted and not files]
-        for path in dropped:
-            self._change(path, present[path], {}, tree)
-        self._remove_folders(dropped)
-        for path, files in changes.items():
-            if path not in dropped:
-                self._change(path, present[path], files, tree)
-                self._mark(path, files)
-        directories = {path: files for path, files in (ledger.directories | changes).items() if path not in dropped}
+            if any(PurePosixPath(path).is_relative_to(each) for each in untouched) or not self._make_ready(path, tree):
+                untouched.append(path)
+                hidden += (_below(path, name) for name in names)
+                continue
+            with self._opened(path) as folder:
+                for name in names:
+                    before = earlier.get(path, {}).get(name, "")
+                    if not self._bring(tree.entries[path][name], folder / name, wanted[path][name], before):
+                        hidden.append(_below(path, name))
+                sync_directory(folder)
         with contextlib.suppress(OSError):
             os.setxattr(self._data, IMAGE_ATTRIBUTE, tree.image_id.encode())
-            os.setxattr(self._data, OWNERS_ATTRIBUTE, os.fsencode("\0".join(ledger.owners)))
-        is_done = not is_overlapping and not (hidden and is_in_use)
-        self._save(image_id=tree.image_id if is_done else "", directories=directories, pending={})
-        return hidden
+            os.setxattr(self._data, OWNERS_ATTRIBUTE, os.fsencode("\0".join(self.ledger.owners)))
+        reached = {path: files for path, files in wanted.items() if path not in untouched}
+        left = {path: earlier[path] for path in untouched if path in earlier}
+        self._save(image_id=tree.image_id, directories=reached | left, is_changing=False)
+        return next(iter(hidden), "")
 
-    def _untouched_files(
-        self, path: str, of_image: Files, changing: Collection[str], *, is_in_use: bool
-    ) -> dict[str, str] | None:
-        """Return the files of a directory that may follow the image; None for any other."""
-        known = {*self.ledger.directories.get(path, ()), *self.ledger.pending.get(path, ()), *of_image}
-        is_new = path not in self.ledger.directories or path in self.ledger.pending
-        parent = posixpath.dirname(path) or ROOT
+    def _make_ready(self, path: str, tree: ImageTree) -> bool:
+        """Create a directory that is new in the image. Return whether the image may change the files in it."""
+        is_new = path != ROOT and path not in self.ledger.directories
         try:
+            if self._is_below_server(path):
+                return False
+            if is_new:
+                with self._opened(posixpath.dirname(path)) as parent, contextlib.suppress(FileExistsError):
+                    (parent / posixpath.basename(path)).mkdir(mode=0o700)
             with self._opened(path) as folder:
-                files = [entry for entry in folder.iterdir() if _is_stored(entry)]
-                if any(entry.name not in known for entry in files):
-                    return None
-                # a server that has it open would go on writing to the replaced file
-                if is_in_use and any(map(is_database, files)):
-                    return None
-                found = {entry.name: _digest(entry) for entry in files}
-        except FileNotFoundError:
-            if is_new and (parent in changing or self._untouched_files(parent, {}, (), is_in_use=False) is not None):
-                return {}
-            return None
-        except NotADirectoryError:
-            # the image has had a file of this name, which goes with the change of its directory
-            return {} if is_new and parent in changing else None
-        # a volume that was emptied has been filled anew
-        is_up_to_date = bool(found) and found == of_image
-        return found if is_up_to_date or is_untouched(self.ledger, path, found) else None
+                if is_new and not any(folder.iterdir()):
+                    _copy_owner_and_mode(tree.folders[path], folder)
+                return not _has_database(folder)
+        except (FileNotFoundError, NotADirectoryError):
+            # a task has removed it, or something else has its name
+            return False
 
-    def _change(self, path: str, before: Files, after: Files, tree: ImageTree) -> None:
-        if path in tree.folders and path != ROOT:
-            with self._opened(posixpath.dirname(path)) as parent, contextlib.suppress(FileExistsError):
-                (parent / posixpath.basename(path)).mkdir(mode=0o700)
-        with contextlib.suppress(FileNotFoundError, NotADirectoryError), self._opened(path) as folder:
-            if not before and path in tree.folders and path != ROOT and not any(folder.iterdir()):
-                _copy_owner_and_mode(tree.folders[path], folder)
-            for name in after:
-                is_taken = os.path.lexists(folder / name) and is_directory(folder / name)
-                if before.get(name) != after[name] and not is_taken:
-                    self._put(tree.entries[path][name], folder / name)
-            for name in before.keys() - after.keys():
-                self._set_aside(folder / name, path)
-            sync_directory(folder)
+    def _is_below_server(self, path: str) -> bool:
+        for above in PurePosixPath(path).parents:
+            with self._opened(str(above)) as folder:
+                if is_database_folder(entry.name for entry in folder.iterdir()):
+                    return True
+        return False
 
-    def _set_aside(self, entry: Path, path: str) -> None:
-        """A dropped file may be an upload that an image once brought along by accident."""
-        with contextlib.suppress(FileNotFoundError):
-            place = self._dropped_folder / str(self._began_at_ns) / path
-            place.mkdir(parents=True, exist_ok=True)
-            move_entry(entry, place / entry.name)
+    def _bring(self, source: Path, place: Path, wanted: str, earlier: str) -> bool:
+        """Return whether the volume has the image's file afterwards."""
+        exists = os.path.lexists(place)
+        if exists and not _is_stored(place):
+            return False
+        found = _digest(place) if exists else ""
+        step = step_for(found, wanted, earlier=earlier, marked=_attribute_of(place, MARK_ATTRIBUTE))
+        if step == Step.REPLACE:
+            self._staged_copy(source, wanted).rename(place)
+        elif step == Step.ADD:
+            staged = self._staged_copy(source, wanted)
+            try:
+                # unlike a rename, this can't overwrite what a task has just written
+                os.link(staged, place, follow_symlinks=False)
+            except FileExistsError:
+                return False
+            finally:
+                staged.unlink()
+        return step != Step.HIDDEN
 
-    def _remove_old_dropped_files(self) -> None:
-        for folder in self._dropped_folder.glob("[0-9]*"):
-            if int(folder.name) + DROPPED_KEPT_NS < self._began_at_ns:
-                shutil.rmtree(folder)
-
-    def _put(self, source: Path, place: Path) -> None:
+    def _staged_copy(self, source: Path, digest: str) -> Path:
         """The copy has the present time, since web servers tell versions apart by that."""
         staged = self._data.parent / STAGED_FILE
         staged.unlink(missing_ok=True)
@@ -246,15 +209,10 @@ class FilledVolume:
             os.lchown(staged, source.lstat().st_uid, source.lstat().st_gid)
         else:
             _copy_owner_and_mode(source, staged)
+            _mark(staged, digest)
             with staged.open("rb") as file:
                 os.fsync(file.fileno())
-        staged.rename(place)
-
-    def _remove_folders(self, paths: Collection[str]) -> None:
-        """One with a task's subdirectory stays."""
-        for path in sorted(set(paths) - {ROOT}, key=_depth, reverse=True):
-            with contextlib.suppress(OSError), self._opened(posixpath.dirname(path)) as parent:
-                (parent / posixpath.basename(path)).rmdir()
+        return staged
 
     @contextlib.contextmanager
     def _opened(self, path: str) -> Iterator[Path]:
@@ -272,10 +230,30 @@ class FilledVolume:
         write_atomically(self._ledger_file, msgspec.json.encode(self.ledger))
 
 
-def _has_changed_kinds(before: Mapping[str, Files], after: Mapping[str, Files]) -> bool:
-    """Whether a path is a file in one tree, and a directory in the other."""
-    pairs = ((before, after), (after, before))
-    return any(_below(path, name) in other for one, other in pairs for path in one for name in one[path])
+def _has_database(folder: Path) -> bool:
+    """SQLite's commits may lie beside a file that is unchanged, and a server would go on writing to a replaced one."""
+    entries = list(folder.iterdir())
+    if is_database_folder(entry.name for entry in entries):
+        return True
+    for entry in (each for each in entries if may_be_database_file(each.name)):
+        # a task may just have removed it
+        with contextlib.suppress(FileNotFoundError):
+            if is_database(entry):
+                return True
+    return False
+
+
+def _mark(file: Path, digest: str) -> None:
+    """An earlier mark stays. Links can't have one, and neither can the files of some filesystems."""
+    with contextlib.suppress(OSError):
+        os.setxattr(file, MARK_ATTRIBUTE, digest.encode(), os.XATTR_CREATE, follow_symlinks=False)
+
+
+def _attribute_of(entry: Path, name: str) -> str:
+    try:
+        return os.fsdecode(os.getxattr(entry, name, follow_symlinks=False))
+    except OSError:
+        return ""
 
 
 def _below(path: str, name: str) -> str:

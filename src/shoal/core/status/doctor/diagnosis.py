@@ -7,6 +7,7 @@ missing, such as VXLAN. What only some swarms need is a note, such as WireGuard,
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from pathlib import PurePath
 
 from shoal.core.status.doctor.host_diagnosis import examine_host
 from shoal.lib.addresses import host_of
@@ -73,6 +74,16 @@ def examine_swarm(facts: SwarmFacts) -> tuple[CheckResult, ...]:
         *_secret_port(facts.paths),
         *(_secret_peer(peer, facts) for peer in facts.paths.secret_peers),
     )
+
+
+def examine_dropped_files(folders: Iterable[PurePath]) -> tuple[CheckResult, ...]:
+    """`folders`: one for each time that 0.9 has taken files out of a volume, which may have been uploads."""
+    places = sorted({str(folder.parent) for folder in folders})
+    if not places:
+        return ()
+    text = f"Shoal 0.9 has taken files that an image no longer had out of volumes, and put them in {', '.join(places)}"
+    remedy = "copy back any uploads among them, then delete those folders"
+    return (CheckResult(check="dropped files", level=PROBLEM, text=text, remedy=remedy),)
 
 
 def examine_set_aside(things: Iterable[tuple[object, str]]) -> tuple[CheckResult, ...]:
