@@ -25,6 +25,7 @@ from shoal.agent.volumes import image_files
 from shoal.agent.volumes.anonymous import AnonymousVolumes
 from shoal.agent.volumes.expected import ExpectedData
 from shoal.agent.volumes.file_servers import served_plugin_volumes
+from shoal.agent.volumes.host_names import host_name_of_data
 from shoal.agent.volumes.project_files import filling_warnings, fillings_of
 from shoal.core.containers.hosts import with_host_gateway
 from shoal.core.containers.volume import data_of, with_inherited, with_undeclared_volume
@@ -258,6 +259,9 @@ class TaskRunner:
             config = container_config(task, self.revision, parts.node_id, parts.description, image_id, payloads)
             config = replace(config, fillings=fillings, release=self.revision.meta.created_version)
             config = with_undeclared_volume(config, parts.engine.images.get(image_id))
+            if hostname := await host_name_of_data(parts.engine, task, self.revision.spec, config):
+                self._set(replace(self.status, hostname=hostname))
+                config = replace(config, hostname=hostname)
             host_address = "127.0.0.1" if request.host_network else parts.network.host_address()
             config = replace(
                 config,

@@ -153,6 +153,7 @@ class Restic:
                         service_name=tags["service"],
                         slot=int(tags["slot"]),
                         run=tags["run"],
+                        hostname=unquote(tags.get("node", "")),
                         swarm_id=item.get("hostname", ""),
                         run_size=int(tags["of"]) if tags.get("of", "").isdecimal() else 0,
                     )
@@ -175,6 +176,7 @@ class Restic:
                 on_progress(float(percent) / 100)
 
         tags = f"{_tags(snapshot)},run={snapshot.run},of={snapshot.run_size}"
+        tags += f",node={quote(snapshot.hostname, safe='')}" if snapshot.hostname else ""
         names = [name for name in (DATA, RECORD_FILE, LEDGERS) if (directory / name).exists()]
         # --force: like rsync, restic would trust timestamps
         words = ["backup", "--force", f"--host={swarm_id}", f"--tag={tags}", *names]

@@ -63,6 +63,8 @@ class Snapshot(Struct):
     run: str = ""
     swarm_id: str = ""
     run_size: int = 0
+    # for the data of a global service: of the node that had it
+    hostname: str = ""
     # for a snapshot in a pool: what it is for, and which node has it
     pool: str = ""
 
@@ -94,12 +96,14 @@ class BackupState(Struct):
 
     `is_queued`: a user has asked for another backup during this one. `accepts_new_repository`: that user allows it to
     replace a repository that is gone. `repository_id`, `repository_address`: of the one with `snapshots`.
-    `secrets_digest`, `services_digest`: of the swarm when its state was last due.
+    `secrets_digest`, `services_digest`: of the swarm when its state was last due. `is_incomplete`: the last
+    backup lacks some data, which its warning names.
     """
 
     since_ns: int
     last_due_ns: int
     is_wanted: bool = False
+    is_incomplete: bool = False
     is_by_hand: bool = False
     results: int = 0
     failures: int = 0
@@ -136,6 +140,8 @@ class SavedCopy(Struct):
     repository: str = ""
     repository_id: str = ""
     proven_at_ns: int = 0
+    # for the data of a global service, which has no binding
+    node_id: str = ""
 
 
 class SavedData(Struct):

@@ -111,6 +111,8 @@ class PathsFound(Struct, tag="paths-found"):
     devices: tuple[str, ...] | None = None
     # those that were asked for; None if none were
     volumes: tuple[Volume, ...] | None = None
+    # those of the paths that are on a filesystem which no other host can have
+    on_own_disk: tuple[str, ...] = ()
 
 
 class BlobChunk(Struct, tag="blob-chunk"):

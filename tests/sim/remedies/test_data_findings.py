@@ -48,6 +48,17 @@ def test_unprotected(swarm, reader):
     assert ROWS in [rows for _, rows in swarm.world.repository]
 
 
+def test_data_that_the_swarms_backups_cannot_save(swarm, reader):
+    swarm.database(is_backed_up=True)
+    swarm.shoal("swarm update --backup-repository backups")
+    nfs = "src=media,dst=/media,volume-opt=type=nfs,volume-opt=device=:/media,volume-opt=o=addr=10.0.0.9"
+    swarm.start("media", f"--mount {nfs} --mount type=bind,src=/var/log,dst=/logs")
+    assert "/var/log" not in next(each.text for each in swarm.findings() if each.cause == "unsavable")
+    reader.finds("unsavable")
+    swarm.shoal("service update --label-add shoal.backup.skip=/media media")
+    reader.ends()
+
+
 @pytest.mark.parametrize("command", ["service update", "swarm update"])
 def test_data_risk(swarm, reader, command):
     swarm.shoal("swarm update --stateful-by-default=false")

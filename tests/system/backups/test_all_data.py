@@ -166,3 +166,70 @@ def test_a_restore_that_fails_halfway_changes_nothing(tmp_path: Path, small_disk
         m1.shoal("volume", "restore", data)
         assert inside("cat /data/row; ls /uploads") == ["old", "photo"]
         assert list(small_disk.iterdir()) == [uploads]
+
+
+def deploy(manager: LabNode, directory: Path, service: dict, volumes: dict) -> None:
+    service = {"image": "busybox", "command": "sleep 1d", "stop_signal": "SIGKILL", "restart": "always"} | service
+    service["deploy"] = {"update_config": {"monitor": "100ms"}} | service.get("deploy", {})
+    (directory / "compose.yaml").write_text(json.dumps({"services": {"web": service}, "volumes": volumes}))
+    manager.shoal(
+        "stack", "deploy", "--wait", "--resolve-image", "never", "-c", str(directory / "compose.yaml"), "shop"
+    )
+
+
+def on_node(node: LabNode, script: str) -> str:
+    container = wait_for(lambda: node.docker("ps", "-q", "-f", "name=shop_web").stdout.split()[:1], "a task runs", 60)
+    return node.docker("exec", container[0], "sh", "-c", script).stdout
+
+
+def test_each_nodes_volume_of_a_global_service_is_saved_and_restored(tmp_path: Path) -> None:
+    (repository := tmp_path / "repository").mkdir()
+    with running_lab(1, 1) as lab:
+        m1, w1 = lab.nodes
+        create_repository(m1, "backups", repository)
+        m1.shoal("swarm", "update", "--backup-repository", "backups")
+        deploy(m1, tmp_path, {"volumes": ["uploads:/data"], "deploy": {"mode": "global"}}, {"uploads": {}})
+        for node in lab.nodes:
+            on_node(node, f"echo {node.name} >/data/photo")
+        m1.shoal("volume", "backup", "shop_uploads", timeout=300)
+        assert all(row["LastBackup"] for row in listed(m1, "shop_uploads"))
+        assert "shop_web.w1" in m1.shoal("volume", "backups", "shop_uploads").stdout
+        m1.shoal("volume", "rehearse", "shop_uploads", timeout=300)
+        assert "--node" in refusal(m1, "volume", "restore", "shop_uploads")
+        for node, other in ((w1, m1), (m1, w1)):
+            for each in lab.nodes:
+                on_node(each, "echo later >/data/photo")
+            m1.shoal("volume", "restore", "--node", node.name, "shop_uploads", timeout=300)
+            assert (on_node(node, "cat /data/photo"), on_node(other, "cat /data/photo")) == (
+                f"{node.name}\n",
+                "later\n",
+            )
+
+
+def test_a_volume_that_shows_a_folder_is_saved_and_restored_also_on_another_node(tmp_path: Path) -> None:
+    (repository := tmp_path / "repository").mkdir()
+    (srv := tmp_path / "srv").mkdir()
+    options = {"type": "none", "o": "bind", "device": f"{srv}/uploads"}
+    with running_lab(1, 1, private_folders=[srv]) as lab:
+        m1, w1 = lab.nodes
+        Path(f"/proc/{w1.pid}/root{srv}/uploads").mkdir()
+        create_repository(m1, "backups", repository)
+        m1.shoal("swarm", "update", "--backup-repository", "backups")
+        m1.docker("node", "update", "--availability", "pause", "m1")
+        deploy(m1, tmp_path, {"volumes": ["uploads:/data"]}, {"uploads": {"driver_opts": options}})
+        m1.docker("node", "update", "--availability", "active", "m1")
+        on_node(w1, "echo saved >/data/photo")
+        m1.shoal("volume", "backup", "shop_uploads", timeout=300)
+        on_node(w1, "echo later >/data/photo")
+        m1.shoal("volume", "restore", "shop_uploads", timeout=300)
+        assert on_node(w1, "cat /data/photo") == "saved\n"
+        assert [each.read_text() for each in Path(f"/proc/{w1.pid}/root{srv}").glob("uploads.old-*/photo")] == [
+            "later\n"
+        ]
+
+        w1.kill()
+        wait_for(lambda: get(m1, "/nodes/w1")["Status"]["State"] == "down", "w1 is down", 60)
+        m1.shoal("volume", "restore", "--node", "m1", "shop_uploads", timeout=300)
+        assert (
+            on_node(m1, "cat /data/photo") == Path(f"/proc/{m1.pid}/root{srv}/uploads/photo").read_text() == "saved\n"
+        )

@@ -110,7 +110,7 @@ def test_services_that_could_never_be_backed_up_are_refused() -> None:
     for spec in (spec_of(), spec_of(labels=HOURLY), spec_of("db", "/srv", labels=DUMPED)):
         checks.check_service_backups(view, spec)
     for spec, text in (
-        (spec_of(replicas=None, labels=HOURLY), "only replicated services"),
+        (spec_of(replicas=None, labels=DUMPED), "needs a replicated service"),
         (spec_of("db", "/srv", mount("data", read_only=True), labels=HOURLY), "no named local volume"),
         (spec_of(labels={"backup.repository": "typo"}), "docker secret create typo FILE"),
     ):

@@ -105,8 +105,7 @@ def test_the_list_says_why_data_is_not_protected() -> None:
 
 def test_data_that_no_setting_would_save_gets_another_remedy() -> None:
     swarm = DataSwarm(spec_of("media", replace(NFS, source="nas")), spec_of("agent", "own", replicas=None), spec_of())
-    for name, remedy in (("nas", "a volume without options"), ("own", "in a replicated service")):
-        with pytest.raises(NotFound, match=remedy):
-            check_can_be_saved(swarm.view, name)
-    for name in ("data", "misspelt"):
+    with pytest.raises(NotFound, match="a volume without options"):
+        check_can_be_saved(swarm.view, "nas")
+    for name in ("data", "own", "misspelt"):
         check_can_be_saved(swarm.view, name)

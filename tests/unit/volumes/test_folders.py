@@ -112,10 +112,14 @@ def test_paths() -> None:
 def test_a_folder_that_cannot_be_saved_is_left_out_unless_it_was_saved_before(folders, repository, reason) -> None:
     swarm, found = shop(), FoldersFound(folders=folders, free_bytes=10)
     (subject,) = subjects(swarm.view)
-    assert reason in omissions_text(swarm.view, subject, unsuitable_folders(subject, NEVER, found, repository))
+    assert reason in omissions_text(
+        swarm.view, subject, unsuitable_folders(swarm.view, subject, NEVER, found, repository)
+    )
     with pytest.raises(Conflict, match=reason):
-        unsuitable_folders(subject, replace(NEVER, snapshots=RUN), found, repository)
-    assert not unsuitable_folders(subject, NEVER, replace(found, folders=(FoundFolder(path=UPLOADS),)), "/backups")
+        unsuitable_folders(swarm.view, subject, replace(NEVER, snapshots=RUN), found, repository)
+    assert not unsuitable_folders(
+        swarm.view, subject, NEVER, replace(found, folders=(FoundFolder(path=UPLOADS),)), "/backups"
+    )
 
 
 def test_the_dump_of_a_folder_keeps_the_name_of_its_service() -> None:

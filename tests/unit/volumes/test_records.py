@@ -165,8 +165,8 @@ def test_an_outdated_copy_is_not_saved_when_the_current_one_is_lost() -> None:
         back_up(swarm)
     remove_service(swarm)
     with pytest.raises(Conflict, match="only an outdated copy"):
-        node_to_export(swarm.view, "data", "", "stop")
-    assert node_to_export(swarm.view, "data", "", "stop", as_is=True) == "n1"
+        node_to_export(swarm.view, "data", "")
+    assert node_to_export(swarm.view, "data", "", as_is=True) == "n1"
 
 
 @pytest.mark.parametrize(("damage", "places"), [(Damage.EMPTIED, ["n1"]), (Damage.UNMOUNTED, [])])

@@ -237,3 +237,12 @@ def test_a_replacement_is_only_a_rebuild_if_it_has_files(has_files) -> None:
     local = LocalStamp(source="/dist", directory=Directory(inode=1, has_files=True), marked_generation=1)
     found = Directory(inode=2, open_inode=1, has_files=has_files)
     assert with_present_damage(local, found, "daemon", is_in_use=True).stamp.is_rebuilt is has_files
+
+
+def test_files_count_from_the_first_look_that_sees_them(host):
+    host.start()
+    (host.path / "rows").touch()
+    asyncio.run(host.stamps.check([host.source]))
+    (host.path / "rows").unlink()
+    with pytest.raises(Conflict, match="emptied"):
+        asyncio.run(host.stamps.refuse_damaged([host.source]))

@@ -8,11 +8,12 @@ import socket
 from pathlib import Path
 
 from shoal.agent.backups.consistent_copies import ConsistentCopies
+from shoal.agent.backups.redis import saved_memory
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies
-from shoal.agent.volumes.users import plain_volume, running_writers, without_writers
+from shoal.agent.volumes.users import running_writers, saved_volume, without_writers
 from shoal.core.services.data_sources import is_folder
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA
@@ -20,7 +21,7 @@ from shoal.engine.volumes.transfer.archives import pack_volume, unpack_volume
 from shoal.engine.volumes.transfer.folders import HostFolders, copy_name
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from shoal.lib.threads import in_own_thread, uninterrupted
-from shoal.model.backups import LIVE
+from shoal.model.backups import LIVE, PAUSE
 from shoal.model.base import Done
 from shoal.model.volumes import calls
 from shoal.rpc.relay import NodeEnd
@@ -59,7 +60,7 @@ class NodeArchives:
         directory, replaced = self._places.of_move(call.move_id) / copy_name(call.volume), None
         directory.mkdir()
         with contextlib.suppress(NotFound):
-            replaced = Path(plain_volume(self._engine, call.volume).mountpoint)
+            replaced = Path(saved_volume(self._engine, call.volume).mountpoint)
         writing, reading = socket.socketpair()
 
         def unpack() -> str:
@@ -87,7 +88,7 @@ class NodeArchives:
 
     async def _pack(self, call: calls.PackArchive) -> None:
         names, places = [call.volume], self._places
-        source = Path(plain_volume(self._engine, call.volume).mountpoint)
+        source = Path(saved_volume(self._engine, call.volume).mountpoint)
         if is_folder(call.volume) and (obstacle := HostFolders(places.staging_area).obstacle(call.volume)):
             raise Conflict(f"{call.volume} can't be exported: {obstacle}")
         if call.is_checked:
@@ -95,6 +96,10 @@ class NodeArchives:
         size_bytes, is_live = await self._copies.size_bytes(names), call.consistency == LIVE
         async with contextlib.AsyncExitStack() as stack:
             await stack.enter_async_context(self._meter.reported(self._end, lambda now: calls.Working(progress=now)))
+            if call.consistency == PAUSE and (
+                lack := await stack.enter_async_context(saved_memory(self._engine, names))
+            ):
+                raise Conflict(f"{call.volume} can't be exported without --consistency stop: {lack}")
             if not is_live and running_writers(self._engine, names):
                 # from a copy, so that the writers never wait for the client
                 place = await stack.enter_async_context(places.for_backup())

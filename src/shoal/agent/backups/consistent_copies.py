@@ -13,7 +13,7 @@ import msgspec
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.pauses import paused
 from shoal.agent.volumes.progress import ProgressMeter
-from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, running_writers, without_writers
+from shoal.agent.volumes.users import refuse_standalone_users, running_writers, saved_volume, without_writers
 from shoal.core.services.data_sources import is_folder
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
@@ -37,7 +37,7 @@ class ConsistentCopies:
         self._meter = meter
 
     async def size_bytes(self, names: Sequence[str]) -> int:
-        paths = [Path(plain_volume(self._engine, name).mountpoint) for name in names]
+        paths = [Path(saved_volume(self._engine, name).mountpoint) for name in names]
         return sum([(await in_own_thread(usage_of, path)).size_bytes for path in paths])
 
     async def make(
@@ -45,7 +45,7 @@ class ConsistentCopies:
     ) -> None:
         """Fill the directories with the volumes' files as of one moment."""
         require("rsync")
-        volumes = [plain_volume(self._engine, name) for name in names]
+        volumes = [saved_volume(self._engine, name) for name in names]
         if call.consistency != PAUSE:
             refuse_standalone_users(running_writers(self._engine, names))
         copies = [

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from shoal.agent.backups.commands import one_line, run_command
 from shoal.agent.volumes.users import running_writers
-from shoal.core.data.backups.redis import SERVER_NAMES, address_options, given_passwords, password_files, password_in
+from shoal.core.databases.redis import SERVER_NAMES, address_options, given_passwords, password_files, password_in
 from shoal.engine.protocol import Engine
 from shoal.engine.runtime.rootless import pids_beside
 from shoal.errors import Conflict, ShoalError
@@ -27,7 +27,7 @@ MAX_ANSWER_BYTES = 1 << 20
 # The password comes as input, so that no list of processes shows it.
 _CLIENT = """\
 IFS= read -r word; [ -z "$word" ] || export REDISCLI_AUTH="$word" VALKEYCLI_AUTH="$word"
-exec "$(command -v redis-cli || command -v valkey-cli || echo redis-cli)" --raw """
+exec "$(command -v redis-cli || command -v valkey-cli || command -v keydb-cli || echo redis-cli)" --raw """
 
 
 @contextlib.asynccontextmanager
@@ -45,7 +45,8 @@ async def saved_memory(engine: Engine, volumes: Sequence[str]) -> AsyncIterator[
                 except ShoalError as error:
                     warnings.append(
                         f"it may lack the newest keys of {container.config.name}, which could not be told to save "
-                        f"({error.message}): give its service the password as REDISCLI_AUTH, or use --appendonly yes"
+                        f"({error.message}): give its service --backup-consistency stop, "
+                        "or the password as REDISCLI_AUTH"
                     )
         yield "; ".join(warnings)
 

@@ -11,8 +11,7 @@ from shoal.agent.backups.scratch_containers import Trial
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies
-from shoal.agent.volumes.users import plain_volume, running_writers
-from shoal.core.services.data_sources import is_folder
+from shoal.agent.volumes.users import folder_of, running_writers, saved_volume
 from shoal.engine.backups import DUMP_FILE, Restic
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA
@@ -49,7 +48,7 @@ class NodeRestores:
             await self._restore(call.snapshot_id, size_bytes, directory)
 
     async def restore_path(self, call: calls.RestorePath) -> calls.PathRestored:
-        volume = Path(plain_volume(self._engine, call.volume).mountpoint)
+        volume = Path(saved_volume(self._engine, call.volume).mountpoint)
         size_bytes = await self._restic.size_of_path(call.snapshot_id, call.path)
         if size_bytes is None:
             raise NotFound(
@@ -68,9 +67,10 @@ class NodeRestores:
 
     def _place_for_replaced(self, volume: str) -> Path:
         staging_area, now_ns = self._places.staging_area, self._parts.clock.now_ns()
-        if not is_folder(volume):
+        folder = folder_of(self._engine, volume)
+        if not folder:
             return staging_area.place_for_replaced(volume, now_ns) / DATA
-        place = HostFolders(staging_area).place_for_old(volume, now_ns)
+        place = HostFolders(staging_area).place_for_old(folder, now_ns)
         # the folder itself may have kept others from reading its files
         place.mkdir(mode=0o700)
         return place

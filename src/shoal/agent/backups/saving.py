@@ -18,8 +18,7 @@ from shoal.agent.backups.restores import NodeRestores
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.progress import ProgressMeter
 from shoal.agent.volumes.staging import StagedCopies
-from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, running_writers
-from shoal.core.services.data_sources import is_folder
+from shoal.agent.volumes.users import folder_of, refuse_standalone_users, running_writers, saved_volume
 from shoal.engine.backups import DUMP_FILE, STATE_FILE, STATE_KEY_FILE, Restic
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA
@@ -151,12 +150,12 @@ class NodeBackups:
 
     async def _live(self, name: str, spare: Path) -> Path:
         """Return a volume's own directory. A folder doesn't have that form, so it is copied to `spare`."""
-        path = Path(plain_volume(self._engine, name).mountpoint)
-        if not is_folder(name):
+        path = Path(saved_volume(self._engine, name).mountpoint)
+        if not folder_of(self._engine, name):
             return path.parent
         passes = passes_for(path)
         async with self._places.reserving(await self._copies.size_bytes([name]), ""):
-            await in_own_thread(self._engine.ledgers.pack, name, spare)
+            await in_own_thread(self._engine.ledgers.pack, folder_of(self._engine, name), spare)
             flaws = [await passes.to_directory(spare / DATA, is_last=False) for _ in range(2)]
             await in_own_thread(self._engine.ledgers.drop_outdated, spare)
         if not passes.has_passed:

@@ -20,8 +20,7 @@ from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, users
 from shoal.core.containers.volume import is_anonymous
-from shoal.core.data.volumes.keeping import is_replaceable
-from shoal.core.services.data_sources import has_one_slot, is_folder, is_network_filesystem, is_part_of
+from shoal.core.services.data_sources import has_one_slot, is_folder, is_part_of, is_replaceable, is_shared_filesystem
 from shoal.core.services.defaults import is_replicated
 from shoal.core.settings.service import ONE_OFF
 from shoal.core.standby.pooling import is_pooled, pooled_sources
@@ -334,4 +333,4 @@ class Pooling:
 
 
 def _is_on_shared_storage(source: str) -> bool:
-    return is_folder(source) and is_network_filesystem(filesystem_of(Path(source).resolve(), read_mountinfo()))
+    return is_folder(source) and is_shared_filesystem(filesystem_of(Path(source).resolve(), read_mountinfo()))

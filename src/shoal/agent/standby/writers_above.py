@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
+from shoal.core.services.data_sources import bound_folder
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.sightings import open_paths
 from shoal.errors import Conflict
@@ -33,7 +34,7 @@ def writable_folders_above(engine: RuncEngine, places: Collection[Path]) -> list
 
 
 def _writable_folders(engine: RuncEngine) -> Iterator[WritableFolder]:
-    devices = {volume.name: volume.options.get("device", "") for volume in engine.volumes.local() if volume.options}
+    devices = {volume.name: bound_folder(volume.options) for volume in engine.volumes.local()}
     for container in (each for each in engine.list() if each.state.status == RunStatus.RUNNING):
         for mount in (each for each in container.config.mounts if not each.read_only):
             path = devices.get(mount.source, "") if mount.type == "volume" else mount.source

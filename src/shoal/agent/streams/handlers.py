@@ -7,11 +7,14 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import aclosing
 from fnmatch import fnmatchcase
+from pathlib import Path
 from typing import Any, get_args
 
 from shoal.agent.streams.stream import Stream
+from shoal.core.services.data_sources import is_shared_filesystem
 from shoal.engine.protocol import Engine
 from shoal.errors import NotFound
+from shoal.lib.mounts import filesystem_of, read_mountinfo
 from shoal.lib.threads import STREAM_THREADS
 from shoal.model import relay
 from shoal.model.base import Done, replace
@@ -202,4 +205,9 @@ def _without_files(container: Container) -> Container:
 
 def _existing(engine: Engine, paths: Iterable[str]) -> relay.PathsFound:
     found = tuple(path for path in paths if os.path.lexists(engine.source_on_host(path)))
-    return relay.PathsFound(paths=found, devices=engine.device_names())
+    mountinfo = read_mountinfo()
+    filesystems = {
+        path: filesystem_of(Path(os.path.realpath(engine.source_on_host(path))), mountinfo) for path in found
+    }
+    on_own_disk = tuple(path for path in found if not is_shared_filesystem(filesystems[path]))
+    return relay.PathsFound(paths=found, devices=engine.device_names(), on_own_disk=on_own_disk)

@@ -10,7 +10,7 @@ import structlog
 
 from shoal.agent.node_parts import NodeParts
 from shoal.core.containers.volume import anonymous_volumes
-from shoal.core.data.volumes.keeping import is_replaceable
+from shoal.core.services.data_sources import is_replaceable
 from shoal.core.services.kept_mounts import kept_mounts
 from shoal.errors import NotFound
 from shoal.language.stack_labels import NAMESPACE_LABEL

@@ -24,7 +24,7 @@ _log = structlog.get_logger(__name__)
 async def before_start(parts: NodeParts, container: Container) -> list[str]:
     """Bring the volumes of a task's container up to date, and return warnings."""
     engine, warnings = parts.engine, []
-    for mount in _filled_mounts(container):
+    for mount in _filled_mounts(engine, container):
         earlier = _predecessor(engine, container, mount.source)
         try:
             hidden = await _follow(engine, container, mount, earlier, is_starting=True)
@@ -46,7 +46,7 @@ async def before_start(parts: NodeParts, container: Container) -> list[str]:
 
 async def after_change(parts: NodeParts, container: Container) -> None:
     """Do the same once a task's container has started, and so may have filled a volume, or has ended."""
-    for mount in _filled_mounts(container):
+    for mount in _filled_mounts(parts.engine, container):
         try:
             await _follow(parts.engine, container, mount, None, is_starting=False)
         except (ShoalError, OSError) as error:
@@ -67,7 +67,7 @@ async def _follow(
     users = [
         (user, used)
         for user in (*running, *([container] if is_starting else []))
-        for used in _filled_mounts(user)
+        for used in _filled_mounts(engine, user)
         if used.source == mount.source and _owner(user, used) in owners
     ]
     if not users:
@@ -76,8 +76,12 @@ async def _follow(
     return await engine.files.follow_image(its_mount, newest)
 
 
-def _filled_mounts(container: Container) -> Iterator[Mount]:
+def _filled_mounts(engine: Engine, container: Container) -> Iterator[Mount]:
+    """An anonymous volume only counts if another container has had it. Otherwise it has this image's files."""
     anonymous = anonymous_volumes(container.config)
+    if anonymous:
+        of_others = {name for other in engine.list() if other.id != container.id for name in data_of(other.config)}
+        anonymous = {target: name for target, name in anonymous.items() if name not in of_others}
     for mount in container.config.mounts:
         options = mount.volume_options or VolumeOptions()
         if mount.type == "volume" and mount.target not in anonymous and not options.no_copy and not options.subpath:

@@ -12,7 +12,7 @@ from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.pieces import Receive, carry
 from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.switch import VolumeSwitch
-from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, users, without_writers
+from shoal.agent.volumes.users import folder_of, plain_volume, refuse_standalone_users, users, without_writers
 from shoal.core.services.data_sources import is_folder, is_part_of, reported_volumes
 from shoal.core.tasks.data_texts import removal_advice
 from shoal.engine.engine import RuncEngine
@@ -143,7 +143,10 @@ class NodeMoves:
         for name in {each.name for each in self._engine.volumes.local()}.intersection(call.volumes):
             if not call.is_restore:
                 raise Conflict(f"{socket.gethostname()} has a volume {name} already: {removal_advice(name)}")
-            plain_volume(self._engine, name)
+            if folder := folder_of(self._engine, name):
+                await in_own_thread(self._folders.check_replaceable, folder)
+            else:
+                plain_volume(self._engine, name)
             refuse_standalone_users([each for each in users(self._engine, (name,)) if each.state.pid])
         for path in filter(is_folder, call.volumes):
             check = partial(

@@ -13,7 +13,7 @@ import msgspec
 
 from shoal.agent.node_parts import NodeParts
 from shoal.agent.volumes.staging import StagedCopies
-from shoal.agent.volumes.users import users
+from shoal.agent.volumes.users import folder_of, users
 from shoal.core.services.data_sources import is_folder
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
@@ -23,7 +23,7 @@ from shoal.engine.volumes.transfer.rsync import SINGLE_FILE
 from shoal.errors import Conflict, ShoalError, Unavailable
 from shoal.lib.threads import in_own_thread
 from shoal.model.containers.container import RunStatus
-from shoal.model.containers.volume import Volume
+from shoal.model.containers.volume import Volume, VolumeRequest
 from shoal.model.volumes import calls
 
 # in a volume's directory: the id of the move that has brought it
@@ -45,6 +45,8 @@ class VolumeSwitch:
 
         Raises Unavailable as long as neither is certain. After any other error, the data is as it was.
         """
+        for name, options in call.options.items():
+            await self._engine.volumes.create(VolumeRequest(name=name, driver_opts=options))
         with _undecided("cannot tell which data it has"):
             due = [name for name in call.volumes if not self.has_arrived(call.move_id, name)]
             old_places = self._staging_area.begun_switch(call.move_id)
@@ -97,24 +99,24 @@ class VolumeSwitch:
 
     async def _replace(self, name: str, old: Path, call: calls.AdoptCopies) -> None:
         copy = self._places.of_move(call.move_id) / copy_name(name)
-        if is_folder(name):
+        if folder := folder_of(self._engine, name):
             self._refuse_if_open(name)
             is_file = await asyncio.to_thread((copy / DATA).is_file)
             # a file never takes the place of a folder with data
-            must_be_empty = not call.replaces or (is_file and await asyncio.to_thread(Path(name).is_dir))
+            must_be_empty = not call.replaces or (is_file and await asyncio.to_thread(Path(folder).is_dir))
             check = partial(self._folders.check_replaceable, must_be_empty=must_be_empty, allows_files=is_file)
-            await in_own_thread(check, name)
-            await in_own_thread(self._folders.replace_with, copy / DATA, name, call.move_id, old)
+            await in_own_thread(check, folder)
+            await in_own_thread(self._folders.replace_with, copy / DATA, folder, call.move_id, old)
         else:
             await self._engine.volumes.replace_with(copy, old if call.replaces else None)
 
     async def _put_back(self, name: str, old: Path, move_id: str) -> None:
         """Undo as much of `_replace` as was done. It only renames, since the disk may be full."""
         has_arrived = self.has_arrived(move_id, name)
-        if is_folder(name):
+        if folder := folder_of(self._engine, name):
             if has_arrived:
                 self._refuse_if_open(name)
-            await in_own_thread(self._folders.put_back, name, move_id, old)
+            await in_own_thread(self._folders.put_back, folder, move_id, old)
         elif has_arrived and await asyncio.to_thread(old.exists):
             await self._engine.volumes.replace_with(old, old)
         elif has_arrived:
@@ -140,18 +142,19 @@ class VolumeSwitch:
         directory.chmod(0o701)
 
     def has_arrived(self, move_id: str, name: str) -> bool:
-        if is_folder(name):
-            return self._folders.has_arrived(name, move_id)
+        if folder := folder_of(self._engine, name):
+            return self._folders.has_arrived(folder, move_id)
         volume = next((each for each in self._engine.volumes.local() if each.name == name), None)
         with contextlib.suppress(FileNotFoundError):
             return volume is not None and Path(volume.mountpoint).with_name(ORIGIN_FILE).read_text() == move_id
         return False
 
     async def _place_for_old(self, name: str, is_replaced: bool = False) -> Path:
-        if is_replaced and not is_folder(name):
-            return await asyncio.to_thread(self._staging_area.place_for_replaced, name, self._parts.clock.now_ns())
-        owner = self._folders if is_folder(name) else self._staging_area
-        return await asyncio.to_thread(owner.place_for_old, name, self._parts.clock.now_ns())
+        now_ns, staging_area = self._parts.clock.now_ns(), self._staging_area
+        if is_folder(name) or (is_replaced and folder_of(self._engine, name)):
+            return await asyncio.to_thread(self._folders.place_for_old, folder_of(self._engine, name), now_ns)
+        choose = staging_area.place_for_replaced if is_replaced else staging_area.place_for_old
+        return await asyncio.to_thread(choose, name, now_ns)
 
 
 def _settle_single_file(copy: Path) -> bool:

@@ -8,10 +8,12 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from shoal.core.containers.volume import data_of
-from shoal.core.services.data_sources import is_folder, uses_directly
+from shoal.core.services.data_sources import bound_folder, is_folder, uses_directly
 from shoal.engine.pool_places import foreign_mounts_below
 from shoal.engine.protocol import Engine
 from shoal.errors import Conflict, NotFound
+from shoal.language.host_paths import is_data_folder
+from shoal.model.base import replace
 from shoal.model.containers.container import TASK_ID_LABEL, Container, RunStatus
 from shoal.model.containers.volume import Volume
 
@@ -31,6 +33,19 @@ def plain_volume(engine: Engine, name: str) -> Volume:
             "back up or replace"
         )
     return volume
+
+
+def folder_of(engine: Engine, name: str) -> str:
+    """Return a folder's own path, or that of the folder which a volume shows; nothing for any other volume."""
+    if is_folder(name):
+        return name
+    folder = next((bound_folder(each.options) for each in engine.volumes.local() if each.name == name), "")
+    return folder if is_data_folder(folder) else ""
+
+
+def saved_volume(engine: Engine, name: str) -> Volume:
+    """Like `plain_volume`, and also for a volume that shows a folder. That can be saved, but not moved."""
+    return replace(plain_volume(engine, folder_of(engine, name) or name), name=name)
 
 
 def users(engine: Engine, volumes: Collection[str], *, writing: bool = False) -> list[Container]:

@@ -125,11 +125,12 @@ async def export(request: web.Request) -> web.StreamResponse:
     from shoal.api.views.swarm_volumes import progress_view
     from shoal.manager.volumes import archives
 
-    work, name, consistency = await data_work(request), volume_name(request), request.query.get("consistency", STOP)
-    if consistency not in (STOP, PAUSE, LIVE):
+    work, name, consistency = await data_work(request), volume_name(request), request.query.get("consistency", "")
+    if consistency not in ("", STOP, PAUSE, LIVE):
         raise InvalidArgument(f'--consistency "{consistency}": use {STOP}, {PAUSE} or {LIVE}')
     as_is = flag(request, "as-is")
-    node_id = archives.node_to_export(work.store.view, name, request.query.get("node", ""), consistency, as_is)
+    node_id = archives.node_to_export(work.store.view, name, request.query.get("node", ""), as_is)
+    consistency = archives.consistency_to_export(work.store.view, name, node_id, consistency)
     response = web.StreamResponse(headers={"Content-Type": MULTIPLEXED})
     await response.prepare(request)
 

@@ -79,6 +79,7 @@ def snapshot_view(snapshot: Snapshot) -> Json:
         "Volume": snapshot.volume,
         "Service": snapshot.service_name,
         "Slot": snapshot.slot,
+        "Node": snapshot.hostname,
     }
 
 

@@ -123,7 +123,7 @@ def list_snapshots(name: str, format: str | None, node: str | None, repository: 
         Column("ID", "SNAPSHOT", lambda item: item["ID"][:SHORT_ID_CHARACTERS]),
         Column("Volume", "VOLUME", lambda item: item["Volume"]),
         Column("Kind", "KIND", lambda item: item["Kind"]),
-        Column("Task", "TASK", lambda item: f"{item['Service']}.{item['Slot']}" if item["Slot"] else ""),
+        Column("Task", "TASK", _task_of),
         Column("Time", "TIME (UTC)", lambda item: moment_text(parse_time_ns(item["Time"])).removesuffix(" UTC")),
         Column("Age", "AGE", lambda item: ago(item["Time"])),
     ]
@@ -178,3 +178,8 @@ def _restore_path(client: Client, name: str, body: dict[str, str]) -> None:
     click.echo(f"Restored {what} on {restored['Node']} from snapshot {snapshot}.")
     if restored["KeptIn"]:
         click.echo(f"The files that it has replaced stay there in {restored['KeptIn']} until you remove them.")
+
+
+def _task_of(snapshot: dict[str, Any]) -> str:
+    place = snapshot.get("Node") or snapshot["Slot"]
+    return f"{snapshot['Service']}.{place}" if place else ""

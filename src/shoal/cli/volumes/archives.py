@@ -123,9 +123,7 @@ def _pieces(source: Source) -> Iterator[tuple[bytes, bool]]:
 
 @command("export", "[OPTIONS] VOLUME", "Write the files of a volume or folder as a tar archive")
 @flag("--as-is", text="Export a damaged or outdated copy too")
-@flag(
-    "--consistency", "string", "How running writers are kept still for a moment (stop, pause, live)", default='"stop"'
-)
+@flag("--consistency", "string", "How writers are kept still: stop, pause or live (default: pause, or their label)")
 @flag("--node", "string", "Node whose copy is meant (default: the one with the current data)")
 @flag("--output", "string", "Write to a file, compressed if it ends in .gz, .zst, .xz or .bz2", short="-o")
 @click.argument("name", metavar="VOLUME")

@@ -7,9 +7,9 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
+from shoal.core.databases.servers import SERVERS, server_of_image
 from shoal.errors import InvalidArgument, Unimplemented
 from shoal.language.host_paths import is_data_folder, mount_point
-from shoal.language.image_reference import is_image_reference, parse_reference
 from shoal.model.base import replace
 from shoal.model.containers.container import ContainerConfig, ImageRecord
 from shoal.model.containers.spec import Driver, Mount, VolumeOptions
@@ -22,8 +22,6 @@ LOCAL_DRIVER = "local"
 ANONYMOUS = "com.docker.volume.anonymous"
 # marks one that has become a service's data, and no longer goes with its container
 KEPT = "shoal.kept-volume"
-# The images of Redis 8 and Valkey no longer declare the folder in which they save.
-_SAVES_UNDECLARED, _UNDECLARED_TARGET = ("redis", "valkey"), "/data"
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 # the options that another option of the local driver requires, as in Docker
 _NEEDED = {"type": ("device",), "device": ("type",), "o": ("device", "type")}
@@ -118,14 +116,15 @@ def anonymous_volumes(config: ContainerConfig) -> dict[str, str]:
 
 def with_undeclared_volume(config: ContainerConfig, image: ImageRecord) -> ContainerConfig:
     """Return a task's config with an anonymous volume for a server that would otherwise save into its container."""
-    repository = posixpath.basename(parse_reference(config.image).path) if is_image_reference(config.image) else ""
     program = posixpath.basename(next(iter(image.command or ()), ""))
-    # an image that is built on one of these has another name
-    is_derived = program.removesuffix("-server") in _SAVES_UNDECLARED and image.working_dir == _UNDECLARED_TARGET
-    is_covered = not uncovered([_UNDECLARED_TARGET], config.mounts)
-    if is_covered or not (repository in _SAVES_UNDECLARED or is_derived):
+    # an image that is built on such a server's has another name
+    derived = (
+        each for each in SERVERS if program in each.memory_servers and image.working_dir == each.undeclared_volume
+    )
+    server = server_of_image(config.image) or next(derived, None)
+    if server is None or not server.undeclared_volume or not uncovered([server.undeclared_volume], config.mounts):
         return config
-    return replace(config, mounts=(*config.mounts, Mount(type="volume", target=_UNDECLARED_TARGET)))
+    return replace(config, mounts=(*config.mounts, Mount(type="volume", target=server.undeclared_volume)))
 
 
 def with_inherited(config: ContainerConfig, inherited: Mapping[str, str]) -> ContainerConfig:

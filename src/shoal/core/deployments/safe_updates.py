@@ -6,12 +6,11 @@ The choice is stored beside the spec, because a change of the spec would show in
 
 from __future__ import annotations
 
-from shoal.core.data.volumes.keeping import is_replaceable
 from shoal.core.data.volumes.kinds import KindDecision, VolumeKinds, named_mounts
 from shoal.core.data.volumes.overlap import label_for
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
 from shoal.core.orchestrate.comparison import replaces_all_tasks
-from shoal.core.services.data_sources import all_mounts, has_one_slot, may_hold_data, runs_once
+from shoal.core.services.data_sources import all_mounts, has_one_slot, is_replaceable, may_hold_data, runs_once
 from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.kinds import decide_kind, has_clients
 from shoal.core.services.mount_names import short_name_of

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from shoal.core.data.volumes.keeping import is_replaceable, with_keeping
-from shoal.core.services.data_sources import all_mounts, may_hold_data
+from shoal.core.data.volumes.keeping import with_keeping
+from shoal.core.services.data_sources import all_mounts, is_replaceable, may_hold_data
 from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView

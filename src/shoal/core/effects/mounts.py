@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from shoal.core.data.volumes.keeping import is_replaceable
 from shoal.core.effects.release import PROGRAM, Release, ValueKey
-from shoal.core.services.data_sources import all_mounts, may_hold_data
+from shoal.core.services.data_sources import all_mounts, is_replaceable, may_hold_data
 from shoal.core.services.database_images import image_name_of
 from shoal.core.services.kept_mounts import is_unnamed, mount_at
 from shoal.core.tasks.data_texts import source_text

@@ -25,6 +25,7 @@ from shoal.core.data.volumes.moves.placement import (
     leaves_by_move,
     move_of,
     reason_to_hold,
+    restore_under_way,
     with_availability,
 )
 from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches, undefined_volumes
@@ -163,6 +164,8 @@ class DataPlacement:
             return reason
         if not task.node_id:
             return None
+        if restore := restore_under_way(self._view, self._moves, task):
+            return restore
         missing = self._missing.of_task(task)
         if missing:
             return missing_wait(self._view, missing[0])

@@ -12,10 +12,10 @@ from shoal.core.services.defaults import is_job, is_replicated, replicas_of, res
 from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.mount_names import names_of_mount
 from shoal.core.services.placeholders import Context, expand_name
-from shoal.core.settings.service import BACKUP_SETTINGS, HOME, ONE_OFF, has_shared_folders
+from shoal.core.settings.service import BACKUP_SETTINGS, HOME, ONE_OFF, REPLACEABLE, has_shared_folders
 from shoal.core.settings.setting import Setting
 from shoal.errors import InvalidArgument
-from shoal.language.host_paths import is_data_folder, is_host_interface, is_within
+from shoal.language.host_paths import is_data_folder, is_host_interface, is_within, mount_point
 from shoal.model.base import Struct
 from shoal.model.containers.spec import Driver, Mount
 from shoal.model.containers.volume import Volume
@@ -26,6 +26,9 @@ from shoal.model.specs import ServiceSpec
 MAX_VOLUMES_REPORTED = 2_000
 _IN_MEMORY = ("tmpfs", "ramfs")
 _OF_NETWORK = re.compile(r"nfs4?|cifs|smb3|ceph|glusterfs|lustre|9p|virtiofs|fuse\..*")
+_OF_CLUSTER = ("gfs2", "ocfs2", "gpfs", "beegfs", "afs", "orangefs", "fuse")
+# Every JVM writes to /tmp, which Spring's images make a volume. No site should wait for its host because of that.
+_SCRATCH_PATH = re.compile(r"(/var)?/(tmp|run(/.*)?)|.*/node_modules")
 _OF_TASK = "{{.Task.ID}}"
 
 
@@ -34,11 +37,13 @@ class DataSource(Struct):
 
     `name`: of the volume, or the path on the host. Placeholders for the node stay in it. `is_plain`: it is a volume
     without options, so its data is certainly on the node's own disk. `is_per_slot`: each slot has another one.
+    `is_bound_folder`: it is a volume whose options name a folder of its node.
     """
 
     name: str
     is_plain: bool = False
     is_per_slot: bool = False
+    is_bound_folder: bool = False
 
     @property
     def is_volume(self) -> bool:
@@ -47,8 +52,13 @@ class DataSource(Struct):
 
     @property
     def is_portable(self) -> bool:
-        """Whether it can be backed up, restored and moved."""
+        """Whether it can be moved."""
         return (self.is_plain and self.is_volume) or is_data_folder(self.name)
+
+    @property
+    def can_be_saved(self) -> bool:
+        """Whether it can be backed up and restored."""
+        return self.is_portable or (self.is_bound_folder and self.is_volume)
 
 
 def is_folder(source: str) -> bool:
@@ -120,7 +130,7 @@ def mounted_volumes(spec: ServiceSpec, service_id: str, slot: int) -> frozenset[
 def mounted_data(spec: ServiceSpec, service_id: str, slot: int, *, written: bool = False) -> tuple[str, ...]:
     """Return the volumes and folders of a slot or a global service that can be copied, or only the `written` ones."""
     mounts = (each for each in all_mounts(spec) if is_of_node(each) and not (written and each.read_only))
-    return tuple(dict.fromkeys(each.name for each in _sources(mounts, spec, service_id, slot) if each.is_portable))
+    return tuple(dict.fromkeys(each.name for each in _sources(mounts, spec, service_id, slot) if each.can_be_saved))
 
 
 def read_volumes(spec: ServiceSpec, service_id: str, slot: int) -> list[str]:
@@ -158,6 +168,12 @@ def is_listed_in(setting: Setting[tuple[str, ...]], spec: ServiceSpec, mount: Mo
     return not words.isdisjoint(names_of_mount(spec, mount))
 
 
+def is_replaceable(spec: ServiceSpec, target: str) -> bool:
+    """Whether an anonymous volume at this path has nothing worth keeping."""
+    is_scratch = _SCRATCH_PATH.fullmatch(mount_point(target)) is not None
+    return is_scratch or is_listed_in(REPLACEABLE, spec, Mount(target=target))
+
+
 def has_own_backup(spec: ServiceSpec) -> bool:
     return any(each.is_set(spec.labels) for each in BACKUP_SETTINGS if each.label in spec.labels)
 
@@ -176,6 +192,7 @@ def _sources(mounts: Iterable[Mount], spec: ServiceSpec, service_id: str, slot: 
             yield DataSource(
                 name=name,
                 is_plain=mount.type == "volume" and not driver_of(mount).options,
+                is_bound_folder=is_data_folder(bound_folder(driver_of(mount).options)),
                 is_per_slot=is_private or name != expanded_source(mount.source, spec, service_id, slot + 1),
             )
 
@@ -237,6 +254,12 @@ def is_of_node(mount: Mount) -> bool:
     return mount.type in ("", "bind") and not is_host_interface(mount.source)
 
 
+def bound_folder(options: Mapping[str, str]) -> str:
+    """Return the folder of the host that a local volume with these options shows, or nothing."""
+    is_bound = not {"bind", "rbind"}.isdisjoint(options.get("o", "").split(","))
+    return options.get("device", "") if is_bound else ""
+
+
 def is_in_memory(mount: Mount) -> bool:
     return driver_of(mount).options.get("type") in _IN_MEMORY
 
@@ -244,6 +267,11 @@ def is_in_memory(mount: Mount) -> bool:
 def is_network_filesystem(kind: str) -> bool:
     """Whether other hosts reach the data of a filesystem of this type too."""
     return _OF_NETWORK.fullmatch(kind) is not None
+
+
+def is_shared_filesystem(kind: str) -> bool:
+    """Whether a folder on a filesystem of this type may be the same on several hosts."""
+    return is_network_filesystem(kind) or kind in _OF_CLUSTER
 
 
 def _is_on_node(options: Mapping[str, str]) -> bool:

@@ -2,23 +2,14 @@
 
 from __future__ import annotations
 
-import re
-
+from shoal.core.databases.servers import Server, server_of_image, without_tag
 from shoal.model.specs import ServiceSpec
-
-# whole names, since `postgres-backup-local` and `mongo-express` are only clients
-_SERVERS = re.compile(
-    r"postgres(ql)?(-repmgr)?|postgis|pgvector|pgvecto-rs|pgautoupgrade|timescaledb(-ha)?|(mysql|mariadb)(-server|-galera)?"
-    r"|percona(-server(-mongodb)?|-xtradb-cluster)?|mongo(db)?(-community-server)?|redis(-stack(-server)?)?|valkey|keydb"
-    r"|rabbitmq|elasticsearch|opensearch|clickhouse(-server)?|couchdb|influxdb|cassandra|neo4j|cockroach|etcd"
-)
 
 
 def repository_of(spec: ServiceSpec) -> str:
     """Return a service's image without its tag and digest."""
     container = spec.task_template.container_spec
-    without_digest = (container.image if container else "").partition("@")[0]
-    return re.sub(r":[^/]*$", "", without_digest)
+    return without_tag(container.image if container else "")
 
 
 def image_name_of(spec: ServiceSpec) -> str:
@@ -27,4 +18,9 @@ def image_name_of(spec: ServiceSpec) -> str:
 
 
 def is_database_server(spec: ServiceSpec) -> bool:
-    return _SERVERS.fullmatch(image_name_of(spec)) is not None
+    server = server_of(spec)
+    return server is not None and server.keeps_data
+
+
+def server_of(spec: ServiceSpec) -> Server | None:
+    return server_of_image(repository_of(spec))

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from ipaddress import ip_address
 
-from shoal.core.services.database_images import image_name_of
+from shoal.core.databases.servers import server_at_port
+from shoal.core.services.database_images import server_of
 from shoal.core.services.port_addresses import addresses_of
 from shoal.language.port_addresses import PortKey, port_key
 from shoal.model.findings import causes
@@ -13,13 +14,6 @@ from shoal.model.objects import Service
 from shoal.model.specs import PortConfig, ServiceSpec
 from shoal.model.status.finding import Finding, listed
 from shoal.model.status.remedies import RemedyStep
-
-_DATABASES = {
-    1433: "SQL Server", 1521: "Oracle", 2379: "etcd", 3306: "MySQL", 5432: "PostgreSQL", 5672: "RabbitMQ",
-    5984: "CouchDB", 6379: "Redis", 6432: "PgBouncer", 7687: "Neo4j", 9042: "Cassandra", 9200: "Elasticsearch",
-    11211: "Memcached", 26257: "CockroachDB", 27017: "MongoDB",
-}  # fmt: skip
-_IMAGES = frozenset({"postgres", "postgresql", "postgis", "mysql", "mariadb", "redis", "valkey", "mongo", "memcached"})
 
 
 def public_ports(spec: ServiceSpec) -> Iterator[PortConfig]:
@@ -31,9 +25,10 @@ def public_ports(spec: ServiceSpec) -> Iterator[PortConfig]:
 
 def database_at(spec: ServiceSpec, port: PortConfig) -> str:
     """Return the name of the database that a port seems to lead to, or nothing."""
-    image = image_name_of(spec)
-    # these have no port that is meant for the public, whatever its number
-    return _DATABASES.get(port.target_port, image if image in _IMAGES else "")
+    server = server_of(spec)
+    if server is None or not server.has_only_private_ports:
+        server = server_at_port(port.target_port)
+    return server.name if server is not None else ""
 
 
 def key_of(port: PortConfig) -> PortKey:

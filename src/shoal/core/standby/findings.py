@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from shoal.core.cluster.shutdown import has_said_goodbye
 from shoal.core.data.backups.inventory import DataItem, inventory
-from shoal.core.data.backups.redis import keeps_writes_in_memory
 from shoal.core.data.volumes.moves.groups import group_of
+from shoal.core.databases.redis import keeps_writes_in_memory
 from shoal.core.services.data_sources import is_folder, is_part_of
 from shoal.core.settings.service import OWN_FOLDERS
 from shoal.core.standby.copies import OVERDUE_AGE_NS, PROMISED_AGE_NS, choose_standby, services_of_copy

@@ -10,7 +10,7 @@ from shoal.core.data.volumes.extra_copies import needs_copies
 from shoal.core.data.volumes.moves.groups import group_of, may_be_running, tasks_using
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, reason_to_wait
 from shoal.core.data.volumes.sharing import own_paths, stack_label
-from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, mounted_data, outermost
+from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, mounted_data, mounted_volumes, outermost
 from shoal.core.settings.service import FAILOVER, QUORUM, has_shared_folders
 from shoal.core.settings.swarm import has_standby_copies
 from shoal.core.view import SwarmView
@@ -45,7 +45,8 @@ def pooled_sources(spec: ServiceSpec, service_id: str, slot: int) -> tuple[str, 
     if not is_pooled(spec):
         return ()
     own = () if has_shared_folders(spec.labels) else own_paths(spec)
-    volumes = [name for name in mounted_data(spec, service_id, slot) if not is_folder(name)]
+    plain = mounted_volumes(spec, service_id, slot)
+    volumes = [name for name in mounted_data(spec, service_id, slot) if name in plain]
     written = mounted_data(spec, service_id, slot, written=True)
     return outermost([*volumes, *(path for path in written if is_folder(path) and is_part_of(path, own))])
 

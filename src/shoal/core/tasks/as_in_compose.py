@@ -5,7 +5,7 @@ None of it is in their specs, since a change there would restart the stacks that
 
 from __future__ import annotations
 
-from shoal.core.services.data_sources import has_one_slot, runs_once
+from shoal.core.services.data_sources import has_one_slot, is_replaceable, runs_once
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.stack import follows_compose
 from shoal.core.services.update_order import may_overlap, updates_start_first
@@ -26,11 +26,8 @@ def for_its_node(view: SwarmView, task: Task) -> Task:
     if not is_starting or not follows_compose(view, view.revision_of(task).spec):
         return task
     before = previous_task_with_volumes(view, task)
-    inherited = (
-        still_anonymous(view, before, view.revision_of(task).spec)
-        if before is not None and before.node_id == task.node_id
-        else {}
-    )
+    is_beside = before is not None and before.node_id == task.node_id
+    inherited = inheritance(view, before, view.revision_of(task).spec) if before is not None and is_beside else {}
     spec, last = view.revision_of(task).spec, predecessor(view, task)
     return replace(
         task,
@@ -44,14 +41,14 @@ def for_its_node(view: SwarmView, task: Task) -> Task:
 def previous_task_with_volumes(view: SwarmView, task: Task) -> Task | None:
     """Return the earlier task whose anonymous volumes a task keeps if it gets the same node.
 
-    That serves global services, and what is `shoal.replaceable`. A kept volume is in the spec instead.
+    That serves global services, several replicas, and `shoal.replaceable`. A kept volume is in the spec instead.
     """
     spec = view.revision_of(task).spec
     service = view.service(task.service_id)
     if service is None or not may_inherit(service, spec):
         return None
     before = last_in_slot(view, task, lambda other: other.status.container is not None)
-    if before is not None and still_anonymous(view, before, spec) and follows_compose(view, spec):
+    if before is not None and inheritance(view, before, spec) and follows_compose(view, spec):
         return before
     return None
 
@@ -60,7 +57,16 @@ def may_inherit(service: Service, spec: ServiceSpec) -> bool:
     """Whether a task takes over the volumes that are `still_anonymous` on its node, if its stack follows Compose."""
     is_single_run = runs_once(spec) and is_meant_to_end(service)
     starts_first = may_overlap(spec) or updates_start_first(spec, service.update_defaults)
-    return has_one_slot(spec) and not is_single_run and not starts_first
+    # two tasks of a replica share its volume for a moment, as they would a named one
+    return not is_single_run and not (starts_first and has_one_slot(spec))
+
+
+def inheritance(view: SwarmView, before: Task, spec: ServiceSpec) -> dict[str, str]:
+    """Return what a task takes over from another. Of several replicas, each keeps only what may be data."""
+    volumes = still_anonymous(view, before, spec)
+    if has_one_slot(spec):
+        return volumes
+    return {target: name for target, name in volumes.items() if not is_replaceable(spec, target)}
 
 
 def still_anonymous(view: SwarmView, before: Task, spec: ServiceSpec) -> dict[str, str]:

@@ -7,7 +7,7 @@ import stat
 from collections import deque
 from pathlib import Path, PurePosixPath
 
-from shoal.core.project_files.databases import HEAD_BYTES, is_database_file, is_database_folder
+from shoal.core.databases.files import HEAD_BYTES, is_database_file, is_database_folder
 from shoal.engine.files.changes import merged_directories
 from shoal.engine.files.copying import is_whiteout
 

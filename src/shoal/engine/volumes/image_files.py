@@ -18,7 +18,7 @@ from pathlib import Path, PurePosixPath
 import msgspec
 
 from shoal.core.data.volumes.image_files import Files, Ledger, Step, changed_names, directory_mark_for, step_for
-from shoal.core.project_files.databases import is_database_folder, may_be_database_file
+from shoal.core.databases.files import is_database_folder, may_be_database_file
 from shoal.engine.files.changes import merged_directories
 from shoal.engine.files.differences import Layers, entries_of, is_database, is_directory
 from shoal.engine.pool_places import PoolPlaces

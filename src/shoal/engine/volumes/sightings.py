@@ -11,7 +11,7 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.core.project_files.databases import HEAD_BYTES, is_database_file, is_server_directory, may_be_database_file
+from shoal.core.databases.files import HEAD_BYTES, is_database_file, may_be_database_file, server_of_directory
 from shoal.engine.runtime.rootless import pids_beside
 from shoal.lib.disk import syscalls
 from shoal.model.volumes.kinds import Sighting
@@ -40,8 +40,9 @@ def find_databases(root: Path, mounted_at: Sequence[tuple[int, str]], known: Sig
     hints = {os.fsdecode(known.server_directory), *(str(Path(path).parent) for path in opened)} - {""}
     listings = chain(((each, _entries(root, each, None)) for each in sorted(hints)), _walk(root, is_thorough))
     for directory, entries in listings:
-        if is_server_directory(entries):
-            return Sighting(server_directory=os.fsencode(directory))
+        if server := server_of_directory((root / directory).name, entries):
+            version = _first_line(root, f"{directory}/{server.version_file}") if server.version_file else ""
+            return Sighting(server_directory=os.fsencode(directory), server_version=version)
         if not files:
             names = (name for name, is_directory in entries.items() if not is_directory)
             names = (name for name in names if is_thorough or may_be_database_file(name))
@@ -77,12 +78,21 @@ def _entries(root: Path, directory: str, limit: int | None) -> dict[str, bool]:
 
 
 def _is_database(root: Path, path: str) -> bool:
+    head = _head_of(root, path)
+    return head is not None and is_database_file(path, head)
+
+
+def _first_line(root: Path, path: str) -> str:
+    return (_head_of(root, path) or b"").partition(b"\n")[0].decode(errors="replace")
+
+
+def _head_of(root: Path, path: str) -> bytes | None:
     # opening a pipe or a device may have effects
     with contextlib.suppress(OSError):
         if stat.S_ISREG((root / path).lstat().st_mode):
             with _opened(root, path, os.O_NONBLOCK) as descriptor:
-                return is_database_file(path, os.read(descriptor, HEAD_BYTES))
-    return False
+                return os.read(descriptor, HEAD_BYTES)
+    return None
 
 
 @contextlib.contextmanager

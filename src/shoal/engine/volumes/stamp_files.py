@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.core.services.data_sources import is_folder
+from shoal.core.services.data_sources import bound_folder, is_folder
 from shoal.engine.pool_places import mounted_entry, stub_entry
 from shoal.engine.volumes.local_volumes import LocalVolumes
 from shoal.engine.volumes.sightings import find_databases, held_locks
@@ -120,8 +120,8 @@ class StampFiles:
         if not self._volumes.has(source):
             return None
         options = self._volumes.get(source).options
-        if {"bind", "rbind"}.intersection(options.get("o", "").split(",")):
-            return Path(options["device"])
+        if folder := bound_folder(options):
+            return Path(folder)
         return None if options else self._volumes.path(source)
 
 

@@ -18,6 +18,7 @@ from shoal.core.data.backups.known_repositories import address_key
 from shoal.core.data.backups.origins import saving_id
 from shoal.core.data.backups.readiness import (
     Readiness,
+    folders_of,
     omissions_text,
     pausing_for_backup,
     readiness,
@@ -68,6 +69,7 @@ class _Saved(NamedTuple):
     address: str
     repository_id: str
     warning: str
+    is_incomplete: bool
 
 
 class Backups:
@@ -120,6 +122,7 @@ class Backups:
             if saved is None:
                 return [BACKUPS.put(view, key, schedule.failed(state, error, now_ns))]
             state = schedule.in_repository(state, saved.address, saved.repository_id)
+            state = replace(state, is_incomplete=saved.is_incomplete)
             return schedule.plan_success(view, saved.subject, state, saved.snapshots, saved.warning, now_ns)
 
         await store_result(self._work, plan)
@@ -137,8 +140,9 @@ class Backups:
                 self._repositories.opened(described, node_id, state, subject.backup_command) as (repository, opened),
             ):
                 names = subject.names
+                paths = folders_of(self._store.view, subject).values()
                 folders = await survey_folders(
-                    self._work, node_id, names, with_sizes=True, allows_files=not settings.command
+                    self._work, node_id, paths, with_sizes=True, allows_files=not settings.command
                 )
                 if ready.consistency == LIVE:
                     await look_at_data(self._store, partial(request_of_node, self._work), names, is_thorough=True)
@@ -152,7 +156,7 @@ class Backups:
                     await self._store.update(partial(pausing_for_backup, subject=subject, node_id=node_id, state=state))
                 except OutOfSequence:
                     continue
-                unsuitable = unsuitable_folders(subject, state, folders, repository.address)
+                unsuitable = unsuitable_folders(self._store.view, subject, state, folders, repository.address)
                 subject = replace(subject, volumes=tuple(name for name in subject.volumes if name not in unsuitable))
                 wanted = subject.snapshots(self._work.ids.new())
                 call = calls.SaveSnapshots(
@@ -173,7 +177,9 @@ class Backups:
             warning = "; ".join(
                 filter(None, (omissions_text(self._store.view, subject, unsuitable), found.warning, warning))
             )
-            return _Saved(subject, found.snapshots, address_key(repository), opened.id, warning)
+            return _Saved(
+                subject, found.snapshots, address_key(repository), opened.id, warning, bool(unsuitable or found.warning)
+            )
 
     @contextlib.asynccontextmanager
     async def _locked(self, subject: Subject, node_id: str, state: BackupState) -> AsyncIterator[None]:

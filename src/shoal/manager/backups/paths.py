@@ -30,7 +30,7 @@ async def restore_path(work: DataWork, volume: str, request: RestorePathRequest)
     node = node_for_path(view, volume, find_node(view, request.node) if request.node else None)
     secret = request.repository or repository_for(view, volume)
     snapshots = in_order_of_saving(view, await snapshots_in(work, node.id, secret))
-    chosen = choose_snapshot(snapshots, volume, request.snapshot, True, saving_id(view))
+    chosen = choose_snapshot(snapshots, volume, request.snapshot, True, saving_id(view), node_name(node, node.id))
     if chosen.kind == DUMP:
         raise InvalidArgument(f"--path: snapshot {chosen.id[:8]} is a dump, which has no files of {volume}")
     repository = await repository_on(work, node.id, find_repository(view, secret))

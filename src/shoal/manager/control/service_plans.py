@@ -8,6 +8,7 @@ from shoal.core.data.backups.checks import check_service_backups
 from shoal.core.data.backups.coverage import ended_backups
 from shoal.core.data.volumes.anonymous import with_present_volumes, with_volumes_of_stack
 from shoal.core.data.volumes.changes import ignored_volume_options
+from shoal.core.data.volumes.file_versions import check_file_versions
 from shoal.core.data.volumes.one_copy import check_placement, shares_one_copy
 from shoal.core.data.volumes.overlap import check_overlap, without_overlap
 from shoal.core.data.volumes.returning_home import with_present_home
@@ -123,6 +124,7 @@ def new_service(
     check_runnable(view, prepared)
     prepared = with_volumes_of_stack(view, prepared)
     check_overlap(view, prepared)
+    check_file_versions(view, prepared)
     job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
     service = Service(
         id=service_id,
@@ -185,6 +187,7 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
         spec = with_port_on_trial(service.spec, replace(service, spec=spec), view.tasks_of_service(service.id))
     check_runnable(view, spec, service.spec)
     check_overlap(view, spec)
+    check_file_versions(view, spec)
     is_asked_for = not update.is_run and scheduled_runs.is_asked_for(service.spec, update.spec, update.deployment_id)
     if is_asked_for:
         spec = scheduled_runs.as_asked_for(service.spec, spec)
@@ -388,7 +391,9 @@ def warnings_of_rollback(service: Service, changed: Service) -> list[str]:
 
 
 def _rolled_back(view: View, service: Service, now_ns: int) -> Service:
-    return start_rollback(view, service, _require_previous(view, service), ROLLBACK_MESSAGE, now_ns)
+    previous = _require_previous(view, service)
+    check_file_versions(view, previous)
+    return start_rollback(view, service, previous, ROLLBACK_MESSAGE, now_ns)
 
 
 def _require_previous(view: View, service: Service) -> ServiceSpec:
@@ -409,6 +414,7 @@ def rolled_back_to(view: View, service: Service, spec_version: int, now_ns: int)
     if revision is None:
         kept = ", ".join(str(each.spec_version) for each in view.revisions_of(service.id))
         raise InvalidArgument(f"service {service.spec.name} has no revision {spec_version}: available are {kept}")
+    check_file_versions(view, revision.spec)
     if spec_version == service.spec_version:
         raise InvalidArgument(
             f"revision {spec_version} of service {service.spec.name} is current: choose an earlier one"

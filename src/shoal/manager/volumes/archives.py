@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 
 from shoal.core.data.backups.imports import new_import, present_node
+from shoal.core.data.backups.mount_labels import consistency_of_volume
 from shoal.core.data.backups.readiness import longest_stop_ns, stopping_writers
 from shoal.core.data.backups.restores import known_spelling
 from shoal.core.data.copies.catalog import Catalog
@@ -19,7 +20,7 @@ from shoal.manager.lookup import find_node
 from shoal.manager.volumes.nodes import stream_to
 from shoal.manager.volumes.uploads import INTERRUPTED, Upload
 from shoal.manager.volumes.work import DataWork
-from shoal.model.backups import LIVE
+from shoal.model.backups import LIVE, PAUSE, STOP
 from shoal.model.base import Done
 from shoal.model.volumes import calls
 from shoal.model.volumes.moves import Move, Progress
@@ -70,7 +71,7 @@ async def relay_upload(work: DataWork, move: Move) -> tuple[str, ...]:
     return tuple(warnings)
 
 
-def node_to_export(view: View, volume: str, node_reference: str, consistency: str, as_is: bool = False) -> str:
+def node_to_export(view: View, volume: str, node_reference: str, as_is: bool = False) -> str:
     node = find_node(view, node_reference) if node_reference else present_node(view, (volume,), None)
     if node is None:
         raise NotFound(f"no node has the data of {volume}: see shoal volume ls --swarm, or name one with --node")
@@ -80,9 +81,15 @@ def node_to_export(view: View, volume: str, node_reference: str, consistency: st
         doubt = doubt or "only an outdated copy is left"
     if doubt and not as_is:
         raise Conflict(f"cannot export {volume}: {doubt}; to export it all the same, add --as-is")
-    if consistency != LIVE and (reason := reason_to_keep_any(view, tasks_using(view, (volume,), node.id))):
-        raise Conflict(f"cannot export {volume} now: {reason}")
     return node.id
+
+
+def consistency_to_export(view: View, volume: str, node_id: str, wanted: str) -> str:
+    """By default, writers are paused, even those of plain files: an archive is from one moment. Raises Conflict."""
+    consistency = wanted or (STOP if consistency_of_volume(view, volume, node_id) == STOP else PAUSE)
+    if consistency != LIVE and (reason := reason_to_keep_any(view, tasks_using(view, (volume,), node_id))):
+        raise Conflict(f"cannot export {volume} now: {reason}")
+    return consistency
 
 
 async def export(

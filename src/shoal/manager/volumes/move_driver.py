@@ -298,6 +298,7 @@ class MoveDriver:
         if not move.is_restore:
             await self._make_pass(move, is_last=True)
         adopt = calls.AdoptCopies(move_id=move.id, volumes=move.copied, replaces=move.is_restore, labels=move.labels)
+        adopt = replace(adopt, options=steps.options_of_bound_folders(self._work.store.view, move))
         await self._streams.request(move.target_id, adopt)
         try:
             await self._until(lambda view: _unlisted(view, move, move.target_id, are_there=True), LISTING_SECONDS)

@@ -111,7 +111,8 @@ async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeReq
         secret = request.repository or repository_for(view, volume)
         snapshots = list(in_order_of_saving(view, await snapshots_in(work, target.id, secret)))
     takes_dump = name != replaced or loader_of(view, name) is not None
-    chosen = restores.choose_snapshot(snapshots, volume, request.snapshot, takes_dump, saving_id(view))
+    hostname = node_name(target, target.id)
+    chosen = restores.choose_snapshot(snapshots, volume, request.snapshot, takes_dump, saving_id(view), hostname)
     run = (each for each in snapshots if each.run == chosen.run)
     found = await survey_folders(
         work, target.id, restores.folders_to_survey(view, name, holder.id if holder else "", run)

@@ -281,8 +281,12 @@ STILL_POOLED = Cause("still-pooled", kinds.STANDBY, "{name} can't leave the pool
 UNPROTECTED = Cause("unprotected", kinds.UNPROTECTED, "data of {name} is not protected by a backup: {data}",
     meaning="A service writes to a volume or folder that is in no backup. `shoal volume ls --swarm` lists all data.",
     steps=(RemedyStep("if it needs no backup, list its mount point in the label shoal.backup.skip"),), severity=RISK)
+UNSAVABLE = Cause("unsavable", kinds.BACKUP, "the swarm's backups can't save data of {name}: {data}",
+    meaning="The swarm has a repository for all data, but a service writes to storage that no backup can read.",
+    steps=(RemedyStep("if it needs no backup, or gets another, list its mount point in the label shoal.backup.skip"),),
+    over="{name} no longer has data that backups can't save")
 FAILED_BACKUP = Cause("failed-backup", kinds.BACKUP, "{what}: {why}",
-    meaning="The last backup has failed, or one is overdue. A risk if none has succeeded, or the last had a warning.",
+    meaning="The last backup has failed or lacks data, or one is overdue. A risk before the first, or for a warning.",
     explained_by=(AWAITED_DATA, DAMAGED_DATA), effect="{what} isn't backed up meanwhile",
     over="backups of {what} no longer fail", check="{check}")
 FAILED_REHEARSAL = Cause("failed-rehearsal", kinds.BACKUP, "{slot}: the rehearsal of its backup failed: {why}",

@@ -276,6 +276,8 @@ class AdoptCopies(Struct, Call[Done], tag="adopt-copies"):
     volumes: tuple[str, ...]
     replaces: bool = False
     labels: dict[str, dict[str, str]] = {}
+    # of the volumes that show a folder, for a node that has yet to create them
+    options: dict[str, dict[str, str]] = {}
 
 
 class DiscardCopies(Struct, Call[Done], tag="discard-copies"):

@@ -20,10 +20,12 @@ class Sighting(Struct):
 
     Attributes:
         server_directory: has the files of a database server.
+        server_version: the major version that has written those, if they say so.
         database_file: of a database without a server, such as SQLite.
         has_lasting_lock: a task has held one lock for several seconds.
     """
 
     server_directory: bytes = b""
+    server_version: str = ""
     database_file: bytes = b""
     has_lasting_lock: bool = False

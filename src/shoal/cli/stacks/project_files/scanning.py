@@ -23,7 +23,7 @@ from shoal.cli.stacks.git.folders import git_folders, repository_at
 from shoal.cli.stacks.git.ignore import Unignored, unignored
 from shoal.cli.stacks.git.view import SCRIPT_HEAD_BYTES, GitView, link_text
 from shoal.cli.stacks.git.work_trees import WorkTree, copy_around, work_tree_of
-from shoal.core.project_files.databases import HEAD_BYTES, is_database_file, is_database_folder
+from shoal.core.databases.files import HEAD_BYTES, is_database_file, is_database_folder
 from shoal.core.project_files.repositories import (
     EMPTY_FILE_MODE,
     EMPTY_FOLDER_MODE,

@@ -16,6 +16,7 @@ from shoal.core.services.data_sources import (
     is_listed_in,
     read_volumes,
     sources_of,
+    writes_data,
     written_mounts,
 )
 from shoal.core.services.defaults import is_replicated
@@ -43,10 +44,8 @@ def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
         raise BACKUP_SKIP.refusal(str(error)) from None
     if not asks_for_backup(spec.labels) or (settings := backup_settings(with_defaults(view, spec.labels))) is None:
         return
-    if not has_slots(spec):
-        raise BACKUP_REPOSITORY.refusal("only replicated services and jobs are backed up, no global ones")
     if settings.command and not is_replicated(spec):
-        raise BACKUP_COMMAND.refusal("a dump needs a task that keeps running: back up the job's files instead")
+        raise BACKUP_COMMAND.refusal("a dump needs a replicated service: back up the files instead")
     if not settings.command and not _mounts_data(view, spec):
         raise BACKUP_REPOSITORY.refusal(
             f"the service writes to no named local volume without options "
@@ -59,8 +58,9 @@ def check_service_backups(view: SecretsView, spec: ServiceSpec) -> None:
 def _mounts_data(view: SwarmView, spec: ServiceSpec) -> bool:
     """Whether a service writes to something that a backup can read, or reads a volume that another writes to."""
     # only its node can tell whether the image of a single replica has a volume
-    may_keep_volume = has_one_slot(spec) and not any(mount.source for mount in all_mounts(spec))
-    if may_keep_volume or any(source.is_portable for source in sources_of(spec, "", 1)):
+    may_keep_volume = has_slots(spec) and has_one_slot(spec) and not any(mount.source for mount in all_mounts(spec))
+    has_own = any(source.can_be_saved for source in sources_of(spec, "", 1))
+    if may_keep_volume or has_own or (not has_slots(spec) and writes_data(spec)):
         return True
     return any(map(Homes(view).writers_of, read_volumes(spec, "", 1)))
 

@@ -101,7 +101,7 @@ def _finding(subject: Subject, state: BackupState, now_ns: int) -> Finding | Non
         cause = f"a backup has been due for more than {OVERDUE_NS // SECOND_NS // 3600} hours; {age}"
         advice = "see what it waits for"
     elif warning := warning_of(state):
-        cause, severity = f"{age}, but {warning}", RISK
+        cause, severity = f"{age}, but {warning}", FAILURE if state.is_incomplete else RISK
     elif not state.succeeded_at_ns:
         cause, severity, advice = age, RISK, "try one now"
     else:

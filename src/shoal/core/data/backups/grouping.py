@@ -35,11 +35,12 @@ class Wish:
         return asks_for_backup(self.service.spec.labels)
 
     @property
-    def rank(self) -> tuple[bool, bool, bool, bool, str, int]:
+    def rank(self) -> tuple[bool | str | int, ...]:
         """The lowest leads a backup: the slot whose image proves the most in a rehearsal."""
         has_check = BACKUP_CHECK.is_set(self.service.spec.labels)
         is_job = is_meant_to_end(self.service)
-        return not self.node_id, not self.is_stated, not has_check, is_job, self.subject.name, self.subject.slot
+        subject, is_global = self.subject, self.subject.node is not None
+        return not self.node_id, not self.is_stated, is_global, not has_check, is_job, subject.name, subject.slot
 
 
 @dataclass(eq=False)
@@ -97,4 +98,6 @@ def _subject_of(catalog: Catalog, group: _Group) -> Subject:
     settings = replace(
         lead.settings, rehearsal_schedule=rehearsed.rehearsal_schedule, rehearses_weekly=rehearsed.rehearses_weekly
     )
-    return replace(lead, settings=settings, volumes=tuple(dict.fromkeys((*lead.volumes, *existing))), writers=writers)
+    node = next(filter(None, (subject.node for subject in subjects)), None)
+    volumes = tuple(dict.fromkeys((*lead.volumes, *existing)))
+    return replace(lead, settings=settings, volumes=volumes, writers=writers, node=node)

@@ -155,4 +155,4 @@ def _group_obstacle(view: SwarmView, move: Move, group: Group, target: Node) -> 
     left = sorted(set(group.volumes) - set(move.volumes))
     if move.source_id and left:
         return f"{left[0]} belongs with it, and is on another node: import that too, or leave out --node"
-    return placement_obstacle(view, group, move.source_id, target, move.started_at_ns)
+    return placement_obstacle(view, group, move.source_id, target, move.started_at_ns, is_restore=True)

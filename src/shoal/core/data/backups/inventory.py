@@ -13,10 +13,9 @@ from collections.abc import Iterator
 from shoal.core.data.backups.external import saved_times
 from shoal.core.data.backups.mount_labels import SkippedVolumes
 from shoal.core.data.backups.subject import Subject
-from shoal.core.data.backups.subjects import subjects
+from shoal.core.data.backups.subjects import saves_all_data, subjects
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.keeping import is_replaceable
 from shoal.core.data.volumes.last_backup import last_saved
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.named_storage import mounted_spec
@@ -26,14 +25,16 @@ from shoal.core.services.data_sources import (
     is_listed_in,
     is_of_node,
     is_part_of,
+    is_replaceable,
     planned_slots,
     writable_sources,
 )
 from shoal.core.services.defaults import is_job
-from shoal.core.settings.service import BACKUP_SKIP, has_shared_folders
+from shoal.core.settings.service import BACKUP_SKIP, REPLACEABLE, has_shared_folders
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import NotFound
+from shoal.language.host_paths import is_data_folder
 from shoal.model.backups import BACKUPS
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import Mount
@@ -51,14 +52,12 @@ NOT_YET = "no backup has run yet"
 LEFT_OUT = "not in the last backup"
 ONLY_DUMP = "only a dump is saved"
 UNNAMED = "lost with its task"
-NOT_REPLICATED = "of a global service"
 NOT_PORTABLE = "not a plain volume or folder"
 _REMEDIES = {
     NO_BACKUP: RemedyStep("to back up all data:", "shoal swarm update --backup-repository SECRET"),
     LEFT_OUT: RemedyStep("back it up by hand, which saves it or says why not"),
     ONLY_DUMP: RemedyStep("back up the files instead, unless the dump has this data"),
     UNNAMED: RemedyStep("mount a named volume there, or list that path in the label shoal.replaceable"),
-    NOT_REPLICATED: RemedyStep("mount it in a replicated service that is backed up"),
     NOT_PORTABLE: RemedyStep("mount a volume without options or a folder instead, or back it up by other means"),
 }
 
@@ -90,7 +89,9 @@ def inventory(view: SwarmView) -> list[DataItem]:
     for subject in backed_up:
         for name in subject.saved_volumes:
             places = (_place(homes, *writer, name) for writer in subject.writers)
-            savers.setdefault(next(filter(None, places), ""), []).append((name, subject))
+            savers.setdefault(next(filter(None, places), subject.node.id if subject.node else ""), []).append(
+                (name, subject)
+            )
     for service in view.services():
         skipped.add_those_of(service)
     found, external = {}, {service.id: until_ns for service, until_ns in saved_times(view)}
@@ -110,19 +111,28 @@ def inventory(view: SwarmView) -> list[DataItem]:
     return list(found.values())
 
 
+def is_unsavable(view: SwarmView, item: DataItem) -> bool:
+    """Whether the swarm promises to save all data, and can't save this. The host's own directories are no data."""
+    is_of_system = item.kind == FOLDER and "{{" not in item.name and not is_data_folder(item.name)
+    is_dispensable = is_of_system or is_listed_in(
+        REPLACEABLE, item.service.spec, Mount(source=item.name, target=item.target)
+    )
+    return item.gap in (NOT_PORTABLE, UNNAMED) and not is_dispensable and saves_all_data(view)
+
+
 def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
-    """Yield a risk for each service with data that no backup has. One that hasn't run yet reports that itself."""
-    by_service: dict[str, list[DataItem]] = {}
+    """Yield a finding for each service with data that no backup has. One that hasn't run yet reports that itself."""
+    by_service: dict[tuple[str, bool], list[DataItem]] = {}
     # data that several services write to is reported for the first of them
     writers: dict[tuple[str, str], list[str]] = {}
-    for item in sorted(inventory(view), key=lambda item: (item.gap == NOT_REPLICATED, item.service.spec.name)):
+    for item in sorted(inventory(view), key=lambda item: (not has_slots(item.service.spec), item.service.spec.name)):
         if item.gap in _REMEDIES and (item.node_id or item.kind == REMOTE):
             if (item.name, item.node_id) not in writers:
-                by_service.setdefault(item.service.id, []).append(item)
+                by_service.setdefault((item.service.id, is_unsavable(view, item)), []).append(item)
             writers.setdefault((item.name, item.node_id), []).append(item.service.spec.name)
-    for items in by_service.values():
-        parts = ", ".join(sorted({f"{_item_text(item)} ({item.gap})" for item in items}))
-        yield causes.UNPROTECTED.about(
+    for (_, is_failure), items in by_service.items():
+        parts = ", ".join(sorted({f"{item_text(item)} ({item.gap})" for item in items}))
+        yield (causes.UNSAVABLE if is_failure else causes.UNPROTECTED).about(
             items[0].service,
             items[0].service.meta.created_at_ns,
             data=parts,
@@ -136,13 +146,13 @@ def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
 def check_can_be_saved(view: SwarmView, name: str) -> None:
     """Raises NotFound with the remedy if a volume or folder is left out even by a service that has backups."""
     gaps = {item.gap for item in inventory(view) if item.name == name}
-    if gaps and gaps <= {NOT_PORTABLE, NOT_REPLICATED, UNNAMED}:
+    if gaps and gaps <= {NOT_PORTABLE, UNNAMED}:
         raise NotFound(f"{source_text(name)} can't be backed up ({min(gaps)}): {_REMEDIES[min(gaps)].text}")
     if gaps == {OPTED_OUT}:
         raise NotFound(f"{source_text(name)} is left out of backups: remove it from the label {BACKUP_SKIP}")
 
 
-def _item_text(item: DataItem) -> str:
+def item_text(item: DataItem) -> str:
     return f"anonymous volume at {item.target}" if item.kind == ANONYMOUS else source_text(item.name)
 
 
@@ -161,7 +171,7 @@ def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataIt
             else:
                 kind = FOLDER if is_folder(source.name) else VOLUME
                 places = [_place(homes, spec.name, slot, source.name)] if has_slots(spec) else ran_on
-            gap = _gap_of_mount(spec, mount, is_portable=source.is_portable and not is_remote)
+            gap = _gap_of_mount(spec, mount, is_portable=source.can_be_saved and not is_remote)
             # data that is on no node is listed once
             node_ids = dict.fromkeys(places or [""])
             for node_id in node_ids:
@@ -183,8 +193,6 @@ def _gap_of_mount(spec: ServiceSpec, mount: Mount, *, is_portable: bool) -> str:
         return OPTED_OUT
     if not is_portable:
         return NOT_PORTABLE
-    if not has_slots(spec):
-        return NOT_REPLICATED
     return NO_BACKUP
 
 

@@ -54,11 +54,11 @@ def consistency_of(view: SwarmView, subject: Subject) -> str:
     if subject.service is None or subject.settings.command:
         return ""
     catalog = Catalog(view)
-    return _most_careful(_consistency_of_volume(view, catalog, subject, name) for name in subject.volumes)
+    return _most_careful(consistency_of_volume(view, name, subject.node_of(catalog, name)) for name in subject.volumes)
 
 
-def _consistency_of_volume(view: SwarmView, catalog: Catalog, subject: Subject, name: str) -> str:
-    mounting = list(_services_mounting(view, catalog, name, subject.node_of(catalog, name)))
+def consistency_of_volume(view: SwarmView, name: str, node_id: str) -> str:
+    mounting = list(_services_mounting(view, Catalog(view), name, node_id))
     stated = [BACKUP_CONSISTENCY.of(service.spec.labels) for service in mounting]
     decision = decide_volume_kind(view, name)
     if not any(stated):

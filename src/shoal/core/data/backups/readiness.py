@@ -13,13 +13,21 @@ from shoal.core.data.backups.mount_labels import consistency_of
 from shoal.core.data.backups.subject import Subject
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.keeping import is_replaceable
 from shoal.core.data.volumes.moves.groups import data_of_task, tasks_using
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle, reason_to_wait
 from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.core.members.quorum import has_members, interrupting, reason_to_keep_any
 from shoal.core.orchestrate.plan import NewId
-from shoal.core.services.data_sources import is_folder, is_listed_in, is_part_of, overlap
+from shoal.core.services.data_sources import (
+    all_mounts,
+    bound_folder,
+    driver_of,
+    is_folder,
+    is_listed_in,
+    is_part_of,
+    is_replaceable,
+    overlap,
+)
 from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
@@ -110,7 +118,17 @@ def _refuse_outdated(view: SwarmView, homes: Homes, subject: Subject, service: S
             raise Conflict(f"only an outdated copy of {source_text(lost.source)} is left: see shoal status")
 
 
-def unsuitable_folders(subject: Subject, state: BackupState, found: FoldersFound, repository: str) -> dict[str, str]:
+def folders_of(view: SwarmView, subject: Subject) -> dict[str, str]:
+    """Return the paths of a backup's folders, and of its volumes that show one, by their names."""
+    writers = filter(None, (view.service_named(name) for name, _ in subject.writers if not subject.settings.command))
+    shown = {each.source: bound_folder(driver_of(each).options) for one in writers for each in all_mounts(one.spec)}
+    paths = {name: name if is_folder(name) else shown.get(name, "") for name in subject.names}
+    return {name: path for name, path in paths.items() if path}
+
+
+def unsuitable_folders(
+    view: SwarmView, subject: Subject, state: BackupState, found: FoldersFound, repository: str
+) -> dict[str, str]:
     """Return the folders that a backup leaves out, each with the reason, so that they don't cost it the rest.
 
     Raises:
@@ -118,12 +136,12 @@ def unsuitable_folders(subject: Subject, state: BackupState, found: FoldersFound
     """
     folders = {folder.path: folder for folder in found.folders}
     free_bytes, reasons = found.free_bytes, {}
-    for path in filter(is_folder, subject.names):
+    for name, path in folders_of(view, subject).items():
         folder = folders.get(path) or FoundFolder(path=path, obstacle="it doesn't exist")
         if folder.obstacle or is_part_of(repository, (path,)):
-            reasons[path] = folder.obstacle or "the repository is inside it"
+            reasons[name] = folder.obstacle or "the repository is inside it"
         elif (folder.size_bytes or 0) > free_bytes:
-            reasons[path] = "its node has no room for a copy of it"
+            reasons[name] = "its node has no room for a copy of it"
         else:
             free_bytes -= folder.size_bytes or 0
     for path, reason in reasons.items():

@@ -77,12 +77,19 @@ def restore_nodes(view: SwarmView, volume: str, chosen: Node | None) -> tuple[No
 
 
 def choose_snapshot(
-    snapshots: Sequence[Snapshot], volume: str, wanted_id: str, takes_dump: bool, swarm_id: str
+    snapshots: Sequence[Snapshot], volume: str, wanted_id: str, takes_dump: bool, swarm_id: str, hostname: str = ""
 ) -> Snapshot:
-    """Return a volume's snapshot by the start of its id, or the newest. Raises NotFound, InvalidArgument."""
+    """Return a volume's snapshot by the start of its id, or the newest. Raises NotFound, InvalidArgument.
+
+    `hostname`: of the node that gets the data. Of a global service's snapshots, only its own come unasked.
+    """
     found = [snapshot for snapshot in snapshots if snapshot.volume == volume and snapshot.kind != STATE]
     found = [snapshot for snapshot in found if snapshot.id.startswith(wanted_id)]
     listing = f"shoal volume backups {volume}"
+    if found and not wanted_id:
+        found = [snapshot for snapshot in found if snapshot.hostname in ("", hostname)]
+        if not found:
+            raise InvalidArgument(f"only other nodes have saved a volume {volume}: choose a --snapshot from {listing}")
     if not found:
         raise NotFound(
             f"the repository has no snapshot {wanted_id} of volume {volume}: see {listing}".replace("  ", " ")
@@ -160,7 +167,8 @@ def _snapshot_ids(snapshots: Sequence[Snapshot], chosen: Snapshot) -> tuple[dict
     """Return by volume the snapshots of the chosen run, and the same with the newest for the volumes that it lacks."""
     of_run, newest = {}, {}
     for snapshot in snapshots:
-        if snapshot.swarm_id == chosen.swarm_id and snapshot.kind == FILES:
+        is_of_same_host = snapshot.hostname in ("", chosen.hostname)
+        if snapshot.swarm_id == chosen.swarm_id and snapshot.kind == FILES and is_of_same_host:
             newest[snapshot.volume] = snapshot.id
             if snapshot.run == chosen.run:
                 of_run[snapshot.volume] = snapshot.id
@@ -174,7 +182,7 @@ def _check_target(view: SwarmView, draft: Move, group: Group, restored: Collecti
     refuse_other_users(view, draft, restored, target)
     if draft.source_id == target.id:
         return
-    obstacle = placement_obstacle(view, group, draft.source_id, target, draft.started_at_ns)
+    obstacle = placement_obstacle(view, group, draft.source_id, target, draft.started_at_ns, is_restore=True)
     if obstacle:
         raise Conflict(f"cannot restore volume {volume}: {obstacle}")
 

@@ -48,6 +48,7 @@ def with_snapshots(
             repository=subject.settings.repository,
             repository_id=repository_id,
             proven_at_ns=proven_at_ns,
+            node_id="" if catalog.node_id(service_name, slot, name) else node_id,
         )
         records[name] = SavedData(copies=(*kept, new))
     return records

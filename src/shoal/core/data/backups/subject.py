@@ -6,10 +6,10 @@ import shlex
 
 from shoal.core.data.backups.settings import BackupSettings
 from shoal.core.data.copies.catalog import Catalog
-from shoal.core.services.data_sources import is_folder
+from shoal.core.services.data_sources import has_slots, is_folder
 from shoal.model.backups import BESIDE_DUMP, DUMP, FILES, STATE, Snapshot, slot_key
 from shoal.model.base import Struct
-from shoal.model.objects import Service
+from shoal.model.objects import Node, Service, node_name
 
 # no service can have this name
 SWARM = "(swarm)"
@@ -22,6 +22,7 @@ class Subject(Struct):
         service, slot: the slot that leads the backup. Its record has that name, and a rehearsal starts its image.
         volumes: the volumes and the paths of folders; for a dump, those that may have the database.
         writers: the slots that write to them, by the name of the service.
+        node: that of a global service's data, which no binding names. Its `slot` stands for that node.
         is_beside_dump: the slot leads the backup of a dump too.
     """
 
@@ -30,11 +31,18 @@ class Subject(Struct):
     slot: int = 0
     volumes: tuple[str, ...] = ()
     writers: tuple[tuple[str, int], ...] = ()
+    node: Node | None = None
     is_beside_dump: bool = False
 
     @property
     def name(self) -> str:
         return self.service.spec.name if self.service is not None else SWARM
+
+    @property
+    def hostname(self) -> str:
+        """That of the node, if a global service leads the backup."""
+        is_global = self.service is not None and not has_slots(self.service.spec)
+        return node_name(self.node, self.node.id) if is_global and self.node is not None else ""
 
     @property
     def suffix(self) -> str:
@@ -48,6 +56,8 @@ class Subject(Struct):
     @property
     def title(self) -> str:
         """What findings call it."""
+        if self.hostname:
+            return f"{self.name}.{self.hostname}"
         return f"{self.name}.{self.slot}{self.suffix}" if self.service is not None else "swarm"
 
     @property
@@ -70,6 +80,8 @@ class Subject(Struct):
 
     def node_of(self, catalog: Catalog, volume: str) -> str:
         """Return the node on which its writers have a volume, or nothing."""
+        if self.node is not None:
+            return self.node.id
         node_ids = (catalog.node_id(name, slot, volume) for name, slot in self.writers)
         return next(filter(None, node_ids), "")
 
@@ -93,5 +105,6 @@ class Subject(Struct):
         else:
             kind = FILES
         return tuple(
-            Snapshot(kind=kind, volume=name, service_name=self.name, slot=self.slot, run=run) for name in self.names
+            Snapshot(kind=kind, volume=name, service_name=self.name, slot=self.slot, run=run, hostname=self.hostname)
+            for name in self.names
         )

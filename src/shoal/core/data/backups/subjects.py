@@ -6,6 +6,7 @@ share volumes then get one backup (`grouping.py`).
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterator
 from posixpath import normpath
 from typing import Protocol
@@ -16,20 +17,25 @@ from shoal.core.data.backups.mount_labels import SkippedVolumes
 from shoal.core.data.backups.repository import parse_repository
 from shoal.core.data.backups.settings import CHECK_FILES, BackupSettings, asks_for_backup, backup_settings
 from shoal.core.data.backups.subject import SWARM, Subject
+from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.kinds import VolumeKinds
 from shoal.core.data.volumes.named_storage import drivers_of_shared
 from shoal.core.services.data_sources import (
+    DataSource,
     has_own_backup,
     has_slots,
     is_folder,
     is_listed_in,
+    is_of_node,
     keeps_data,
     mounted_data,
     outermost,
     planned_slots,
     read_volumes,
     sources_of,
+    writable_sources,
+    writes_data,
     written_mounts,
 )
 from shoal.core.services.kinds import is_meant_to_end
@@ -44,6 +50,7 @@ from shoal.core.settings.service import (
     ONE_OFF,
 )
 from shoal.core.settings.swarm import BACKUP_ALL, SWARM_REPOSITORY
+from shoal.core.versions import is_upgraded
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument, NotFound
 from shoal.model.backups import BACKUPS, SAVED_DATA, Repository
@@ -107,22 +114,44 @@ def _with_writers(homes: Homes, subject: Subject) -> Subject:
 def subjects_of(view: SwarmView, service: Service) -> Iterator[Subject]:
     """Yield the backups that a service's slots ask for, whatever other services do. It need not be stored yet."""
     spec = service.spec
-    is_covered = bool(_swarm_defaults(view)) and keeps_data(spec) and not BACKUP_EXTERNAL.is_set(spec.labels)
-    if not (is_covered or asks_for_backup(spec.labels)) or not has_slots(spec) or ONE_OFF.is_set(spec.labels):
+    has_data = keeps_data(spec) if has_slots(spec) else writes_data(spec)
+    is_covered = bool(_swarm_defaults(view)) and has_data and not BACKUP_EXTERNAL.is_set(spec.labels)
+    if not (is_covered or asks_for_backup(spec.labels)) or ONE_OFF.is_set(spec.labels):
         return
     settings = _stored(with_defaults(view, spec.labels))
     if settings is None:
         return
-    if is_meant_to_end(service) and not settings.command and not BACKUP_CHECK.is_set(spec.labels):
-        # a rehearsal would do the job's work again
+    # a rehearsal would do a job's work again, and a global service often needs its host
+    is_left_alone = is_meant_to_end(service) or not has_slots(spec)
+    if is_left_alone and not settings.command and not BACKUP_CHECK.is_set(spec.labels):
         settings = replace(settings, check=CHECK_FILES)
+    if not has_slots(spec):
+        yield from _subjects_of_nodes(view, service, settings)
+        return
     for slot in planned_slots(service):
         yield from _subjects_of_slot(view, service, slot, settings)
 
 
+def _subjects_of_nodes(view: SwarmView, service: Service, settings: BackupSettings) -> Iterator[Subject]:
+    """Each node's data of a global service is saved by itself. A new host ages out no snapshots of a lost one."""
+    spec, catalog = service.spec, Catalog(view)
+    shared = drivers_of_shared(view, spec)
+    names = {
+        source.name
+        for source, mount in writable_sources(spec, service.id, 0)
+        if _can_be_saved(view, source) and is_of_node(mount) and not is_listed_in(BACKUP_SKIP, spec, mount)
+    }
+    for node in view.nodes():
+        written = (name for name in sorted(names - shared.keys()) if catalog.has_written(service.id, name, node.id))
+        if volumes := outermost(written):
+            slot = zlib.crc32(node.id.encode())
+            writers = ((spec.name, slot),)
+            yield Subject(settings=settings, service=service, slot=slot, volumes=volumes, writers=writers, node=node)
+
+
 def _subjects_of_slot(view: SwarmView, service: Service, slot: int, settings: BackupSettings) -> Iterator[Subject]:
     spec = service.spec
-    own = [source.name for source in sources_of(spec, service.id, slot) if source.is_portable]
+    own = [source.name for source in sources_of(spec, service.id, slot) if _can_be_saved(view, source)]
     written = mounted_data(spec, service.id, slot, written=True)
     names = [name for name in own if name in written or not is_folder(name)]
     subject = Subject(settings=settings, service=service, slot=slot, writers=((spec.name, slot),))
@@ -142,6 +171,11 @@ def _subjects_of_slot(view: SwarmView, service: Service, slot: int, settings: Ba
         yield replace(subject, volumes=volumes)
 
 
+def _can_be_saved(view: SwarmView, source: DataSource) -> bool:
+    """A node of 0.9 would fail the whole backup because of a volume that shows a folder."""
+    return source.is_portable or (source.can_be_saved and is_upgraded(view, since="0.10"))
+
+
 def _divided_by_dump(view: SwarmView, names: list[str]) -> tuple[tuple[str, ...], list[str]]:
     """Return the volumes that may have the database, the likeliest first, and those to save as files."""
     if len(names) <= 1:
@@ -151,6 +185,10 @@ def _divided_by_dump(view: SwarmView, names: list[str]) -> tuple[tuple[str, ...]
     candidates = outermost([name for name in names if not is_folder(name)] or names)
     dumped = tuple(sorted(candidates, key=lambda name: (name not in of_database, not kinds.of(name).is_certain)))
     return dumped, [name for name in names if name != dumped[0] and name not in of_database]
+
+
+def saves_all_data(view: SwarmView) -> bool:
+    return bool(_swarm_defaults(view))
 
 
 def _swarm_defaults(view: SwarmView) -> dict[str, str]:

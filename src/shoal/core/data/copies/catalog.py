@@ -153,6 +153,11 @@ class Catalog:
             self._cares[source] = care_for(self._view, source, filter(None, writers))
         return self._cares[source]
 
+    def has_written(self, service_id: str, source: str, node_id: str) -> bool:
+        """Whether a node has a source to which a service has written there. This is all that global services leave."""
+        stamp = self.stamp(source, node_id)
+        return service_id in stamp.service_ids and stamp.damage != Damage.MISSING
+
     def stamp(self, source: str, node_id: str) -> Stamp:
         report = self._reports.get(node_id)
         return report.stamps.get(source, Stamp()) if report is not None else Stamp()

@@ -68,6 +68,9 @@ def with_present_damage(local: LocalStamp, found: Directory, daemon_id: str, is_
     stamp = replace(local.stamp, damage=damage, is_emptied_in_use=was_in_use and damage == Damage.EMPTIED)
     if damage:
         stamp = replace(stamp, is_rebuilt=damage in REPLACEMENTS and found.has_files)
+    elif found.has_files:
+        # from this look on, and not only from the next generation
+        local = replace(local, directory=replace(local.directory, has_files=True))
     return replace(local, stamp=stamp, written_inode=written_inode)
 
 

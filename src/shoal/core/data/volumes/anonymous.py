@@ -10,11 +10,11 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.data.copies.provisional import may_have
-from shoal.core.data.volumes.keeping import is_replaceable, is_superseded, later_tasks
+from shoal.core.data.volumes.keeping import is_superseded, later_tasks
 from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.slots import has_run
-from shoal.core.services.data_sources import all_mounts, has_one_slot, is_volume_name
+from shoal.core.services.data_sources import all_mounts, has_one_slot, is_replaceable, is_volume_name
 from shoal.core.services.database_images import image_name_of
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.kept_mounts import (

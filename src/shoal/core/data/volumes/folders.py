@@ -27,6 +27,7 @@ from shoal.core.data.volumes.sharing import (
     sharing_groups,
     stack_label,
 )
+from shoal.core.data.volumes.unshared_folders import unshared_folders
 from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.requests import request_of
@@ -62,11 +63,13 @@ class PathSurvey(Struct):
     """`found`: the paths that exist, for each node that has answered. `creatable`: those that may be created.
 
     `near_node_id`: the node that the user works on, where relative paths are expected to lead.
+    `on_own_disk`: the paths that some node has on a filesystem which no other can have.
     """
 
     found: Mapping[str, frozenset[str]]
     creatable: Collection[str] = ()
     near_node_id: str = ""
+    on_own_disk: Collection[str] = ()
 
 
 class Folders:
@@ -89,6 +92,7 @@ class Folders:
         self._infos = infos
         self._homes = Homes(view)
         self._creatable = frozenset(survey.creatable)
+        self._unshared = unshared_folders(view, specs, survey.on_own_disk)
         self.services: dict[str, ServiceFolders] = {}
         self.obstacles: list[Remark] = []
         self.warnings: list[Remark] = []
@@ -458,7 +462,8 @@ class Folders:
 
     def _own_paths(self, specs: Sequence[ServiceSpec]) -> set[str]:
         """Return the folders that are never shared storage, however many nodes have one of that path."""
-        return {path for spec in specs for path in (*self._created_so_far(spec), *entrusted_paths(spec))}
+        own = {path for spec in specs for path in (*self._created_so_far(spec), *entrusted_paths(spec))}
+        return own | {path for spec in specs for path in bound_paths(spec) if path in self._unshared}
 
     def _created_so_far(self, spec: ServiceSpec) -> list[str]:
         """Return the sources that the running service creates, and still may. Changing that would replace its tasks."""

@@ -2,35 +2,21 @@
 
 from __future__ import annotations
 
-import re
-
 from shoal.core.orchestrate.slots import age_key, has_run
-from shoal.core.services.data_sources import has_one_slot, is_listed_in
+from shoal.core.services.data_sources import has_one_slot
 from shoal.core.services.defaults import is_replicated
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.shared_storage import may_grow
-from shoal.core.settings.service import ONE_OFF, REPLACEABLE
+from shoal.core.settings.service import ONE_OFF
 from shoal.core.view import SwarmView
-from shoal.language.host_paths import mount_point
 from shoal.model.base import replace
-from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service, Task
-from shoal.model.specs import ServiceSpec
-
-# Every JVM writes to /tmp, which Spring's images make a volume. No site should wait for its host because of that.
-_SCRATCH_PATH = re.compile(r"(/var)?/(tmp|run(/.*)?)|.*/node_modules")
 
 
 def is_single_server(service: Service) -> bool:
     spec = service.spec
     has_one_replica = is_replicated(spec) and has_one_slot(spec) and not may_grow(spec)
     return has_one_replica and not ONE_OFF.is_set(spec.labels) and not is_meant_to_end(service)
-
-
-def is_replaceable(spec: ServiceSpec, target: str) -> bool:
-    """Whether an anonymous volume at this path has nothing worth keeping."""
-    is_scratch = _SCRATCH_PATH.fullmatch(mount_point(target)) is not None
-    return is_scratch or is_listed_in(REPLACEABLE, spec, Mount(target=target))
 
 
 def later_tasks(view: SwarmView, task: Task) -> list[Task]:

@@ -28,6 +28,7 @@ from shoal.core.services.data_sources import (
 from shoal.core.services.database_images import image_name_of, is_database_server, repository_of
 from shoal.core.services.declarations import declaration_of, deployment_being_written
 from shoal.core.services.kept_mounts import is_unnamed
+from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.mount_names import names_of_mount
 from shoal.core.services.stack import follows_compose
 from shoal.core.settings.service import AUTOSCALE, ONE_OFF, QUORUM, VOLUME_KIND
@@ -127,7 +128,10 @@ class VolumeKinds:
         if len(writers) < 2:
             return ""
         in_one_file = [service for service in writers.values() if not self._is_left_over(service, writers.values())]
-        programs = {service.spec.name: self._programs(service) for service in in_one_file}
+        built = {repository_of(service.spec) for service in in_one_file if self._build_of(service)}
+        # a job with a server's pulled image only prepares the volume, as with `chown`
+        sharing = [each for each in in_one_file if not is_meant_to_end(each) or repository_of(each.spec) in built]
+        programs = {service.spec.name: self._programs(service) for service in sharing}
         counts = Counter(program for of_service in programs.values() for program in of_service)
         alike = sorted(name for name, of_service in programs.items() if any(counts[each] > 1 for each in of_service))
         return f"{' and '.join(alike)} have one image or build, and write to it together" if alike else ""
@@ -153,9 +157,11 @@ class VolumeKinds:
 
     def _programs(self, service: Service) -> set[tuple[str, str]]:
         """Return the image and the build of a service, each with its stack. A release may change their tags."""
-        build = self._deployment.builds.get(service.spec.name) or declaration_of(self._view, service).build
         stack = stack_label(service.spec)
-        return {(stack, name) for name in (repository_of(service.spec), build) if name}
+        return {(stack, name) for name in (repository_of(service.spec), self._build_of(service)) if name}
+
+    def _build_of(self, service: Service) -> str:
+        return self._deployment.builds.get(service.spec.name) or declaration_of(self._view, service).build
 
     def as_service(self, spec: ServiceSpec) -> Service:
         return replace(self._view.service_named(spec.name) or Service(id=spec.name), spec=spec)

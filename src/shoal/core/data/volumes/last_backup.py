@@ -21,6 +21,8 @@ def is_of_copy(catalog: Catalog, name: str, saved: SavedCopy, node_id: str) -> b
     """Bindings follow moves and restores, and outlive their services."""
     if not node_id:
         return True
+    if saved.node_id:
+        return catalog.holder(name, saved.node_id) == node_id
     binding = catalog.newest_binding(saved.service_name, saved.slot, name)
     bindings = [binding] if binding is not None else catalog.bindings_in_force(name)
     return all(each.node_id == node_id for each in bindings)

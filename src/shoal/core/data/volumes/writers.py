@@ -11,7 +11,6 @@ one stack file, and share their data on purpose.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 
@@ -21,6 +20,7 @@ from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.data.volumes.one_copy import keeps_one_copy, shares_one_copy
 from shoal.core.data.volumes.sharing import asks_for_copies, stack_label
+from shoal.core.databases.servers import may_be_database
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
     all_mounts,
@@ -51,9 +51,6 @@ from shoal.model.deployments import Remark
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.status.waits import Wait, WaitKind
-
-# wider than `is_database_server`, since a wrong guess here only makes a service wait
-_DATABASE = re.compile(r"postgres|postgis|pgvector|timescale|mysql|mariadb|percona|mongo|redis|valkey")
 
 
 class Rival(Struct):
@@ -276,7 +273,7 @@ def _is_similar(new: ServiceSpec, old: ServiceSpec, has_same_target: bool) -> bo
     is_same_program = (image, command) == (old_image, old_command)
     if not stack_label(new) and not stack_label(old):
         # whoever creates a service by hand names its volume on purpose, but no database server can share one
-        return is_same_program and bool(_DATABASE.search(image))
+        return is_same_program and may_be_database(image)
     if runs_once(new) or runs_once(old):
         return is_same_program
     if stack_label(new) == stack_label(old):

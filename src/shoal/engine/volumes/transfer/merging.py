@@ -16,7 +16,7 @@ import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from shoal.core.project_files.databases import HEAD_BYTES, is_database_file, is_database_folder
+from shoal.core.databases.files import HEAD_BYTES, is_database_file, is_database_folder
 from shoal.engine.volumes.transfer.changes import flush
 from shoal.errors import Conflict
 

@@ -173,7 +173,9 @@ def _judge(
     specs = request.services
     infos = survey(view.find(Node), view, now_ns)
     found = {node_id: frozenset(response.paths) for node_id, response in responses.items() if node_id in infos}
-    folders = Folders(view, specs, PathSurvey(found=found, creatable=request.folders, near_node_id=near_node_id), infos)
+    on_own_disk = frozenset(path for node_id in found for path in responses[node_id].on_own_disk)
+    paths = PathSurvey(found=found, creatable=request.folders, near_node_id=near_node_id, on_own_disk=on_own_disk)
+    folders = Folders(view, specs, paths, infos)
     devices = {node_id: (*each.paths, *each.devices) for node_id, each in responses.items() if each.devices is not None}
     obstacles = [
         *_of_networks(view, request),

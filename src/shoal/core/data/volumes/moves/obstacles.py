@@ -44,12 +44,12 @@ def node_obstacle(node: Node) -> str:
     return ""
 
 
-def slot_obstacle(service: Service, slot: int) -> str:
+def slot_obstacle(service: Service, slot: int, *, is_restore: bool = False) -> str:
     """Return what ties a slot to its node, besides volumes that can be moved."""
     # without the label, what it only reads is no source; the new node checks that it has that
     spec = replace(service.spec, labels=HOME.removed_from(service.spec.labels))
     for source in sources_of(spec, service.id, slot):
-        if not source.is_portable:
+        if not (source.can_be_saved if is_restore else source.is_portable):
             return (
                 f"service {spec.name} also writes to {source_text(source.name)}, and Shoal moves no directories of the "
                 "system, volumes with options, or names that depend on the node: keep that data in a plain volume"
@@ -57,7 +57,9 @@ def slot_obstacle(service: Service, slot: int) -> str:
     return ""
 
 
-def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: Node, now_ns: int) -> str:
+def placement_obstacle(
+    view: SwarmView, group: Group, source_id: str, target: Node, now_ns: int, *, is_restore: bool = False
+) -> str:
     """Return why the slots of a group couldn't run on another node."""
     find_tasks = tasks_using if group.readers_above is None else direct_users
     for task in find_tasks(view, group.volumes, source_id):
@@ -69,7 +71,7 @@ def placement_obstacle(view: SwarmView, group: Group, source_id: str, target: No
         service = user.service
         if ONE_OFF.is_set(service.spec.labels):
             continue  # the move waits for its end
-        if obstacle := slot_obstacle(service, user.slot):
+        if obstacle := slot_obstacle(service, user.slot, is_restore=is_restore):
             return obstacle
         if target.id in nodes_of_other_members(view, service, user.slot):
             return (
@@ -98,7 +100,9 @@ def late_obstacle(view: SwarmView, move: Move, now_ns: int) -> str:
             return f"its service has got the volume {name} meanwhile: try again"
     if not move.is_restore and not set(anonymous_beside(view, move.volumes, source.id)) <= set(move.anonymous):
         return "its task was replaced meanwhile, and has other anonymous volumes: try again"
-    return placement_obstacle(view, group, source.id, target, now_ns)
+    return placement_obstacle(
+        view, group, source.id, target, now_ns, is_restore=move.is_restore and not move.is_failover
+    )
 
 
 def name_obstacle(volumes: tuple[str, ...], target: Node) -> str:

@@ -12,7 +12,7 @@ from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.first_decision import Home
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.moves.groups import has_volume
+from shoal.core.data.volumes.moves.groups import data_of_task, has_volume
 from shoal.core.data.volumes.moves.obstacles import slot_obstacle
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.data.volumes.sharing import is_spread, own_paths
@@ -62,6 +62,15 @@ def reason_to_hold(view: SwarmView, move: Move, service: Service) -> Wait | str 
         return None
     kind = WaitKind.RESTORE if move.is_restore else WaitKind.MOVE
     return new_wait(kind, move.volumes[0], node=node_name(view.node(move.target_id), move.target_id))
+
+
+def restore_under_way(view: SwarmView, moves: Iterable[Move], task: Task) -> Wait | None:
+    """Return the wait of a global service's task while its node's data is being replaced."""
+    for move in moves:
+        is_replaced = move.is_restore and move.holds_tasks and move.target_id == task.node_id
+        if is_replaced and overlap(data_of_task(view, task), move.volumes):
+            return new_wait(WaitKind.RESTORE, move.volumes[0], node=node_name(view.node(task.node_id), task.node_id))
+    return None
 
 
 def home_after(move: Move, task: Task, service: Service, home: Home | None) -> Home | None:

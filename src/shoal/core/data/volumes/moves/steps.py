@@ -20,7 +20,17 @@ from shoal.core.members.quorum import interrupting
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.ports.awaited_ports import exposed_ports_of
 from shoal.core.orchestrate.slots import age_key, is_dirty
-from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, keeps_data, overlap, sources_of
+from shoal.core.services.data_sources import (
+    all_mounts,
+    bound_folder,
+    driver_of,
+    has_slots,
+    is_folder,
+    is_part_of,
+    keeps_data,
+    overlap,
+    sources_of,
+)
 from shoal.core.services.label_proxies import is_label_proxy, is_site
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.silent_nodes import may_be_blip
@@ -86,6 +96,13 @@ def tasks_to_await(view: SwarmView, move: Move) -> list[Task]:
     tasks = tasks_of_move(view, move)
     is_given_up = move.is_restore and is_down(view.node(move.source_id))
     return [task for task in tasks if task.is_wanted or not is_given_up]
+
+
+def options_of_bound_folders(view: SwarmView, move: Move) -> dict[str, dict[str, str]]:
+    """Return the options with which the services of a restore create their volumes that show a folder."""
+    services = filter(None, (view.service_named(name) for name, _ in move.slots))
+    options = {mount.source: driver_of(mount).options for service in services for mount in all_mounts(service.spec)}
+    return {name: dict(options[name]) for name in move.copied if bound_folder(options.get(name, {}))}
 
 
 def may_have_swapped(move: Move) -> bool:

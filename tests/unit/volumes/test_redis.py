@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.core.data.backups.redis import address_options, given_passwords, password_files, password_in
+from shoal.core.databases.redis import address_options, given_passwords, password_files, password_in
 
 
 @pytest.mark.parametrize(

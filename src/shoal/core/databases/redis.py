@@ -1,4 +1,4 @@
-"""Finds out how to reach a Redis or Valkey server from how its container was started."""
+"""Finds out how to reach a server like Redis from how its container was started."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ import shlex
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
+from shoal.core.databases.servers import SERVERS, server_of_image
 from shoal.model.specs import ServiceSpec
 
-SERVER_NAMES = ("redis-server", "valkey-server")
+SERVER_NAMES = frozenset(name for server in SERVERS for name in server.memory_servers)
 MAX_PASSWORD_FILES = 8
-_PASSWORD_VARIABLE = re.compile(r"(REDIS|VALKEY)\w*_PASS(WORD)?")
-_IMAGE = re.compile(r"(.*/)?(redis|valkey)([:@].*)?")
+_PASSWORD_VARIABLE = re.compile(r"(REDIS|VALKEY|KEYDB)\w*_PASS(WORD)?")
+# not in an address such as redis://redis-server:6379
+_STARTS_SERVER = re.compile(rf"(^|\s)(/\S*/)?({'|'.join(sorted(SERVER_NAMES))})(\s|$)")
 _APPENDS = re.compile(r"appendonly\W+yes|\.conf\b")
 _FILE = re.compile(r"/run/secrets/[\w.-]+|/[\w./-]+\.conf\b")
 
@@ -43,14 +45,14 @@ def keeps_writes_in_memory(spec: ServiceSpec) -> bool:
     container = spec.task_template.container_spec
     if container is None:
         return False
-    text = " ".join((*container.command, *container.args, *container.env))
-    is_redis = _IMAGE.fullmatch(container.image) or any(name in text for name in SERVER_NAMES)
-    return bool(is_redis) and not _APPENDS.search(text)
+    server, command = server_of_image(container.image), " ".join((*container.command, *container.args))
+    is_redis = (server is not None and bool(server.memory_servers)) or _STARTS_SERVER.search(command) is not None
+    return is_redis and not _APPENDS.search(" ".join((command, *container.env)))
 
 
 def password_files(arguments: Sequence[str], environment: Sequence[str]) -> list[str]:
     """Return the paths of the settings and secrets that the command or a variable for Redis names."""
-    own = [line for line in environment if line.startswith(("REDIS", "VALKEY"))]
+    own = [line for line in environment if line.startswith(("REDIS", "VALKEY", "KEYDB"))]
     return list(dict.fromkeys(_FILE.findall(" ".join((*arguments, *own)))))[:MAX_PASSWORD_FILES]
 
 
