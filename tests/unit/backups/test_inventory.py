@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.data.backups.checks import check_service_backups, check_swarm_backups
-from shoal.core.data.backups.inventory import check_can_be_saved, unprotected_findings
+from shoal.core.data.backups.gaps import check_can_be_saved, unprotected_findings
 from shoal.core.data.backups.subjects import subjects
 from shoal.core.data.backups.volume_listing import list_data
 from shoal.errors import InvalidArgument, NotFound

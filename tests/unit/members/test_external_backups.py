@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.data.backups.external import after_report, external_findings
-from shoal.core.data.backups.inventory import NOT_YET, inventory
+from shoal.core.data.backups.gaps import NOT_YET, with_backups
 from shoal.core.data.copies.damage import wait_for_copy
 from shoal.core.tasks.waits import wait_message
 from shoal.lib.units import SECOND_NS
@@ -35,11 +35,11 @@ def test_only_a_time_counts_as_one(output, error, seconds, fails):
 
 def test_a_failure_or_an_old_time_is_a_finding():
     swarm = MemberSwarm(**EXTERNAL)
-    assert ({each.gap for each in inventory(swarm.view)}, swarm.findings("backup")) == ({NOT_YET}, [])
+    assert ({each.gap for each in with_backups(swarm.view)}, swarm.findings("backup")) == ({NOT_YET}, [])
     swarm.pass_seconds(301)
     assert swarm.findings("backup") == ["db: none of its data is known to be safe"]
     swarm.report(2, saved_until_ns=(until_ns := swarm.now_ns))
-    assert ({each.saved_at_ns for each in inventory(swarm.view)}, swarm.findings("backup")) == ({until_ns}, [])
+    assert ({each.saved_at_ns for each in with_backups(swarm.view)}, swarm.findings("backup")) == ({until_ns}, [])
     swarm.report(2, saving_error="S3 is away")
     assert swarm.findings("backup")[0].endswith("ago: S3 is away")
     swarm.report(2, saving_error="")
@@ -86,7 +86,7 @@ def test_a_failure_with_a_time_takes_back_what_other_tasks_have_said():
     tell(swarm, 1, "9")
     for output, error, seconds in (("0", "", 9), ("0", "a hole", 0), ("", "no answer", 9)):
         tell(swarm, 2, output, error)
-        assert {each.saved_at_ns for each in inventory(swarm.view)} == {seconds * SECOND_NS}
+        assert {each.saved_at_ns for each in with_backups(swarm.view)} == {seconds * SECOND_NS}
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ import pytest
 from shoal import __version__
 from shoal.agent.database import TaskDatabase
 from shoal.cli.backups.saved_state import fetch_state
-from shoal.core.data.backups.inventory import inventory
+from shoal.core.data.backups.gaps import with_backups
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.deployments.history import heads_of
 from shoal.core.images.shared import known_images
@@ -122,7 +122,7 @@ def test_the_state_is_whole_and_has_one_shape(tmp_path, version, source) -> None
         assert (view.node(binding.node_id).description.hostname, binding.waits, binding.stack) == ("w1", True, "shop")
     if version in WITH_REPOSITORIES and source is not from_repository:
         (snapshot,) = (each for each in BACKUPS.get(view, "shop_db/1").snapshots if each.volume == "shop_data")
-        assert [item.saved_at_ns for item in inventory(view) if item.name == "shop_data"] == [snapshot.at_ns]
+        assert [item.saved_at_ns for item in with_backups(view) if item.name == "shop_data"] == [snapshot.at_ns]
         assert [saved.snapshot for saved in SAVED_DATA.get(view, "shop_data").copies] == [snapshot]
     if version in WITH_POOLS:
         assert STACK_VARIABLES.get(view, "shop").values == {"GREETING": GREETING}

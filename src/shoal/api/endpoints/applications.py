@@ -9,7 +9,7 @@ from shoal.api.requests import TOKEN_SCOPE, read_object, read_view, require_mana
 from shoal.api.responses import json_response
 from shoal.api.routing import Route
 from shoal.api.views.deployments import head_view, stack_addresses
-from shoal.core.data.backups.inventory import OPTED_OUT, DataItem, inventory
+from shoal.core.data.backups.gaps import OPTED_OUT, DataItem, with_backups
 from shoal.core.deployments.history import heads_by_stack
 from shoal.core.losses.live import live_release
 from shoal.core.services.run_history import RUNNING, next_run_time, runs_of, runs_text
@@ -37,7 +37,7 @@ def _application_views(view: View, stacks: list[str], findings: list[Finding]) -
     # several services may write to one volume
     data = {
         (each.service.spec.labels.get(NAMESPACE_LABEL), each.name, each.node_id): each
-        for each in sorted(inventory(view), key=lambda each: (each.gap != OPTED_OUT, each.saved_at_ns))
+        for each in sorted(with_backups(view), key=lambda each: (each.gap != OPTED_OUT, each.saved_at_ns))
     }
     heads = heads_by_stack(view)
     return [

@@ -40,6 +40,9 @@ def listed_data_view(volume: ListedVolume) -> Json:
         "Target": volume.target,
         "LastProven": _time(volume.proven_at_ns),
         "Unprotected": volume.gap,
+        "Place": volume.place,
+        "OnLoss": volume.on_loss,
+        "BelongsWith": list(volume.belongs_with),
     }
 
 

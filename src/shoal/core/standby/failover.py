@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from shoal.core.data.backups.inventory import inventory
 from shoal.core.data.backups.restores import refuse_other_users
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.volumes.inventory import Inventory
 from shoal.core.data.volumes.moves.groups import Group, group_of
 from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obstacle
 from shoal.core.data.volumes.moves.requests import refuse_conflicting_move
 from shoal.core.data.volumes.sharing import stack_label
+from shoal.core.data.volumes.ties import tied_together
 from shoal.core.deployments.history import last_deployment, services_of
 from shoal.core.services.data_sources import is_part_of
 from shoal.core.standby.pooling import data_on, has_data_on, is_pooled
@@ -80,16 +81,8 @@ def parts_of(view: SwarmView, standby: Standby, now_ns: int) -> list[Part]:
 
 def _tied_sources(view: SwarmView, sources: Sequence[str], node_id: str) -> list[tuple[str, ...]]:
     """Split sources so that no service uses data of two parts."""
-    # each with the slots that use it
-    parts: list[tuple[tuple[str, ...], set[tuple[str, int]]]] = []
-    for source in sources:
-        names, slots = [source], set(group_of(view, (source,), node_id, is_failover=True).slots)
-        for other_names, other_slots in [part for part in parts if not slots.isdisjoint(part[1])]:
-            parts.remove((other_names, other_slots))
-            names += other_names
-            slots |= other_slots
-        parts.append((tuple(sorted(names)), slots))
-    return [names for names, _ in parts]
+    parts = tied_together(sources, lambda source: group_of(view, (source,), node_id, is_failover=True).slots)
+    return [tuple(sorted(part)) for part in parts]
 
 
 def _part(view: SwarmView, standby: Standby, sources: tuple[str, ...], now_ns: int) -> Part:
@@ -227,7 +220,7 @@ def data_without_copy(view: SwarmView, node_id: str) -> list[str]:
     """Return what services have on a node, and a failover leaves there. The members of a quorum look after theirs."""
     copied = [source for standby in standbys_of(view, node_id) for source in standby.sources]
     copied += resent_files(view, node_id)
-    items = (item for item in inventory(view) if item.node_id == node_id and is_pooled(item.service.spec))
+    items = (item for item in Inventory(view).entries if item.node_id == node_id and is_pooled(item.service.spec))
     return sorted({item.name for item in items if not is_part_of(item.name, copied)})
 
 

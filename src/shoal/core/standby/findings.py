@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from shoal.core.cluster.shutdown import has_said_goodbye
-from shoal.core.data.backups.inventory import DataItem, inventory
+from shoal.core.data.volumes.inventory import Entry, Inventory
 from shoal.core.data.volumes.moves.groups import group_of
 from shoal.core.databases.redis import keeps_writes_in_memory
 from shoal.core.services.data_sources import is_folder, is_part_of
@@ -146,19 +146,19 @@ def _refusal_findings(view: SwarmView, standby: Standby, now_ns: int) -> Iterato
             )
 
 
-def _uncopied(view: SwarmView) -> Iterator[DataItem]:
+def _uncopied(view: SwarmView) -> Iterator[Entry]:
     covered = {node.id: (*pool_of(view, node.id).stacks, *resent_files(view, node.id)) for node in view.nodes()}
-    for item in inventory(view):
+    for item in Inventory(view).entries:
         if is_pooled(item.service.spec) and item.node_id and not is_part_of(item.name, covered.get(item.node_id, ())):
             yield item
 
 
-def _belongs_in_pool(item: DataItem) -> bool:
+def _belongs_in_pool(item: Entry) -> bool:
     spec = item.service.spec
     return any(is_part_of(item.name, pooled_sources(spec, item.service.id, slot)) for slot in (item.slot, 1))
 
 
-def _advice(item: DataItem) -> list[RemedyStep]:
+def _advice(item: Entry) -> list[RemedyStep]:
     """Return how data that isn't meant for the pool gets a copy."""
     spec = item.service.spec
     if _belongs_in_pool(item):
@@ -166,9 +166,11 @@ def _advice(item: DataItem) -> list[RemedyStep]:
         return [step] if is_sent(spec, item.name) else []
     if not is_data_folder(item.name):
         return [
-            RemedyStep(f"mount a named volume without options at {item.target} of {spec.name}, or make it read-only")
+            RemedyStep(
+                f"mount a named volume without options at {item.mount.target} of {spec.name}, or make it read-only"
+            )
         ]
-    label = f"{OWN_FOLDERS.label}={','.join((*OWN_FOLDERS.of(spec.labels), item.target))}"
+    label = f"{OWN_FOLDERS.label}={','.join((*OWN_FOLDERS.of(spec.labels), item.mount.target))}"
     return [
         RemedyStep(f"if no program of the host uses {item.name}, deploy {spec.name} with {label} in its deploy.labels"),
         RemedyStep(f"if {spec.name} only reads it, mount it read-only, and put it on the other hosts too"),

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shoal.core.cluster.sick_nodes import can_vote
-from shoal.core.data.backups.inventory import DataItem, inventory
+from shoal.core.data.backups.gaps import DataItem, with_backups
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches
@@ -52,7 +52,7 @@ class HostFailure(Struct):
 
 def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
     """Yield what would happen if one node were lost while the others stay as they are, for each node by name."""
-    data = [item for item in inventory(view) if STATEFUL.of(item.service.spec.labels) is not False]
+    data = [item for item in with_backups(view) if STATEFUL.of(item.service.spec.labels) is not False]
     managers = [node for node in view.nodes() if node.manager_status is not None]
     infos = survey(filter(takes_tasks, view.nodes()), view, now_ns)
     cluster = view.cluster()

@@ -14,7 +14,7 @@ from shoal.core.cluster.clones import clone_findings
 from shoal.core.confinement import UNCONFINED, Confinement, public_reason
 from shoal.core.data.backups.coverage import coverage_findings
 from shoal.core.data.backups.findings import backup_findings, rehearsal_findings
-from shoal.core.data.backups.inventory import unprotected_findings
+from shoal.core.data.backups.gaps import unprotected_findings
 from shoal.core.data.backups.subjects import SecretsView
 from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.moves.drain import drain_findings

@@ -6,7 +6,7 @@ import shlex
 
 from shoal.core.cluster.recovery import RECOVERY_KEY, recovery_of
 from shoal.core.data.backups import rehearsals, schedule
-from shoal.core.data.backups.inventory import check_can_be_saved
+from shoal.core.data.backups.gaps import check_can_be_saved
 from shoal.core.data.backups.subject import Subject
 from shoal.core.data.backups.subjects import subjects, subjects_named
 from shoal.core.data.volumes.homes import Homes

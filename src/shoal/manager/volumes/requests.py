@@ -7,13 +7,13 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from shoal.core.data.backups import restores
-from shoal.core.data.backups.inventory import ANONYMOUS, inventory
 from shoal.core.data.backups.loading import loader_of, saved_and_restored_names
 from shoal.core.data.backups.origins import in_order_of_saving, saving_id
 from shoal.core.data.backups.subjects import find_repository, repository_for
 from shoal.core.data.backups.volume_listing import ListedVolume, list_data, list_volumes, with_replaced_copies
 from shoal.core.data.volumes.anonymous import former_names
 from shoal.core.data.volumes.damage import plan_acceptance, plan_rebuilds, plan_replaceable
+from shoal.core.data.volumes.inventory import ANONYMOUS, Inventory
 from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.drain import failed_drains
 from shoal.core.data.volumes.moves.groups import holders
@@ -48,7 +48,7 @@ async def survey_volumes(work: DataWork, with_all_data: bool = False) -> list[Li
     surveys: dict[str, Sequence[calls.FoundVolume]] = {}
     folders: dict[str, Sequence[calls.FoundFolder]] = {}
     replaced: dict[str, Sequence[calls.ReplacedCopy]] = {}
-    items = await work.store.view.examine(inventory) if with_all_data else []
+    items = await work.store.view.examine(lambda view: Inventory(view).entries) if with_all_data else []
     turns = asyncio.Semaphore(MAX_SURVEYS_AT_ONCE)
 
     async def survey(node_id: str) -> None:

@@ -17,24 +17,21 @@ from shoal.core.data.backups.mount_labels import SkippedVolumes
 from shoal.core.data.backups.repository import parse_repository
 from shoal.core.data.backups.settings import CHECK_FILES, BackupSettings, asks_for_backup, backup_settings
 from shoal.core.data.backups.subject import SWARM, Subject
-from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.inventory import Entry, Inventory
 from shoal.core.data.volumes.kinds import VolumeKinds
 from shoal.core.data.volumes.named_storage import drivers_of_shared
 from shoal.core.services.data_sources import (
-    DataSource,
+    driver_of,
     has_own_backup,
     has_slots,
     is_folder,
     is_listed_in,
-    is_of_node,
     keeps_data,
-    mounted_data,
     outermost,
     planned_slots,
     read_volumes,
     sources_of,
-    writable_sources,
     writes_data,
     written_mounts,
 )
@@ -96,7 +93,7 @@ def subjects(
 
 
 def _wishes_of(view: SwarmView, homes: Homes, service: Service) -> Iterator[Wish]:
-    for own in subjects_of(view, service):
+    for own in subjects_of(view, service, homes):
         subject = own if own.writers else _with_writers(homes, own)
         node_id = subject.node_id(homes.catalog)
         # a slot that has never run has nothing to save, unless somebody has asked for its backup in particular
@@ -111,7 +108,7 @@ def _with_writers(homes: Homes, subject: Subject) -> Subject:
     return replace(subject, volumes=tuple(filter(homes.writers_of, subject.volumes)), writers=tuple(writers))
 
 
-def subjects_of(view: SwarmView, service: Service) -> Iterator[Subject]:
+def subjects_of(view: SwarmView, service: Service, homes: Homes | None = None) -> Iterator[Subject]:
     """Yield the backups that a service's slots ask for, whatever other services do. It need not be stored yet."""
     spec = service.spec
     has_data = keeps_data(spec) if has_slots(spec) else writes_data(spec)
@@ -125,35 +122,36 @@ def subjects_of(view: SwarmView, service: Service) -> Iterator[Subject]:
     is_left_alone = is_meant_to_end(service) or not has_slots(spec)
     if is_left_alone and not settings.command and not BACKUP_CHECK.is_set(spec.labels):
         settings = replace(settings, check=CHECK_FILES)
+    inventory = Inventory(view, homes)
+    entries = [entry for entry in inventory.of_service(service) if _is_readable(view, entry)]
     if not has_slots(spec):
-        yield from _subjects_of_nodes(view, service, settings)
+        yield from _subjects_of_nodes(view, inventory.homes, service, entries, settings)
         return
     for slot in planned_slots(service):
-        yield from _subjects_of_slot(view, service, slot, settings)
+        yield from _subjects_of_slot(view, service, slot, [each for each in entries if each.slot == slot], settings)
 
 
-def _subjects_of_nodes(view: SwarmView, service: Service, settings: BackupSettings) -> Iterator[Subject]:
+def _subjects_of_nodes(
+    view: SwarmView, homes: Homes, service: Service, entries: list[Entry], settings: BackupSettings
+) -> Iterator[Subject]:
     """Each node's data of a global service is saved by itself. A new host ages out no snapshots of a lost one."""
-    spec, catalog = service.spec, Catalog(view)
-    shared = drivers_of_shared(view, spec)
-    names = {
-        source.name
-        for source, mount in writable_sources(spec, service.id, 0)
-        if _can_be_saved(view, source) and is_of_node(mount) and not is_listed_in(BACKUP_SKIP, spec, mount)
-    }
+    spec = service.spec
+    wanted = [entry for entry in entries if not is_listed_in(BACKUP_SKIP, spec, entry.mount)]
     for node in view.nodes():
-        written = (name for name in sorted(names - shared.keys()) if catalog.has_written(service.id, name, node.id))
-        if volumes := outermost(written):
+        names = (entry.name for entry in wanted if entry.node_id == node.id)
+        if volumes := outermost(name for name in names if homes.catalog.has_written(service.id, name, node.id)):
             slot = zlib.crc32(node.id.encode())
             writers = ((spec.name, slot),)
             yield Subject(settings=settings, service=service, slot=slot, volumes=volumes, writers=writers, node=node)
 
 
-def _subjects_of_slot(view: SwarmView, service: Service, slot: int, settings: BackupSettings) -> Iterator[Subject]:
+def _subjects_of_slot(
+    view: SwarmView, service: Service, slot: int, entries: list[Entry], settings: BackupSettings
+) -> Iterator[Subject]:
     spec = service.spec
-    own = [source.name for source in sources_of(spec, service.id, slot) if _can_be_saved(view, source)]
-    written = mounted_data(spec, service.id, slot, written=True)
-    names = [name for name in own if name in written or not is_folder(name)]
+    # a service with a home also saves the volumes that it only reads there
+    read = (source.name for source in sources_of(spec, service.id, slot) if source.is_plain and source.is_volume)
+    names = list(dict.fromkeys((*(entry.name for entry in entries), *read)))
     subject = Subject(settings=settings, service=service, slot=slot, writers=((spec.name, slot),))
     if settings.command:
         dumped, names = _divided_by_dump(view, names)
@@ -171,9 +169,9 @@ def _subjects_of_slot(view: SwarmView, service: Service, slot: int, settings: Ba
         yield replace(subject, volumes=volumes)
 
 
-def _can_be_saved(view: SwarmView, source: DataSource) -> bool:
+def _is_readable(view: SwarmView, entry: Entry) -> bool:
     """A node of 0.9 would fail the whole backup because of a volume that shows a folder."""
-    return source.is_portable or (source.can_be_saved and is_upgraded(view, since="0.10"))
+    return entry.is_readable and (not driver_of(entry.mount).options or is_upgraded(view, since="0.10"))
 
 
 def _divided_by_dump(view: SwarmView, names: list[str]) -> tuple[tuple[str, ...], list[str]]:

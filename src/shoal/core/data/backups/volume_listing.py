@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from shoal.core.data.backups.inventory import NO_BACKUP, REMOTE, VOLUME, DataItem, inventory
+from shoal.core.data.backups.gaps import NO_BACKUP, DataItem, with_backups
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.inventory import REMOTE, VOLUME, Inventory
 from shoal.core.data.volumes.last_backup import last_saved
 from shoal.core.data.volumes.moves.groups import data_of_task, may_be_running, users_on
 from shoal.core.tasks.reachability import is_down
@@ -40,6 +41,10 @@ class ListedVolume(Struct):
     proven_at_ns: int = 0
     gap: str = ""
     replaced_at_ns: int = 0
+    # of the inventory; empty for a volume that no service writes to
+    place: str = ""
+    on_loss: str = ""
+    belongs_with: tuple[str, ...] = ()
 
 
 def list_volumes(view: SwarmView, surveys: Mapping[str, Sequence[FoundVolume]]) -> list[ListedVolume]:
@@ -62,14 +67,18 @@ def list_data(
         else:
             lacks_backup = not volume.is_outdated and not volume.backed_up_at_ns
             rows[volume.name, volume.node_id] = replace(volume, gap=NO_BACKUP if lacks_backup else "")
-    for item in inventory(view):
+    inventory = Inventory(view)
+    for item in with_backups(view):
         if item.node_id or item.kind != VOLUME or not any(volume.name == item.name for volume in volumes):
             row = rows.get((item.name, item.node_id)) or _unlisted(view, item, folders.get(item.node_id))
             rows[item.name, item.node_id] = replace(
                 row,
                 services=tuple(sorted({*row.services, item.service.spec.name})),
                 kind=item.kind,
-                target=item.target,
+                target=item.mount.target,
+                place=inventory.place_of(item),
+                on_loss=inventory.on_loss(item),
+                belongs_with=inventory.belonging_to(item),
                 backed_up_at_ns=item.saved_at_ns,
                 proven_at_ns=item.proven_at_ns,
                 gap=item.gap,

@@ -10,6 +10,7 @@ import posixpath
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from shoal.core.data.volumes.changes import requested_volumes
+from shoal.core.data.volumes.ties import tied_together
 from shoal.core.services.constraint import placement_of
 from shoal.core.services.data_sources import all_mounts, has_slots, is_listed_in, is_of_node
 from shoal.core.services.defaults import replicas_of
@@ -96,20 +97,7 @@ def sharing_groups(
     """Group services by the data that they share. `is_local`: whether a path is not the same on all nodes."""
     paths = {path for spec in specs for path in bound_paths(spec)} - {"/"}
     local = {posixpath.normpath(path) for path in paths if is_local(path)}
-    # what a group shares and who is in it, by the position of its last member
-    groups: dict[int, tuple[set[str], list[ServiceSpec]]] = {}
-    group_of_name: dict[str, int] = {}
-    for position, spec in enumerate(specs):
-        shared = {*volumes_of(spec), *_seen_paths(spec, local)}
-        members = []
-        touched_groups = {group_of_name[name] for name in shared if name in group_of_name}
-        for joined in sorted(touched_groups):
-            names, earlier = groups.pop(joined)
-            shared |= names
-            members += earlier
-        groups[position] = shared, [*members, spec]
-        group_of_name |= dict.fromkeys(shared, position)
-    return [members for _, members in groups.values()]
+    return tied_together(specs, lambda spec: (*volumes_of(spec), *_seen_paths(spec, local)))
 
 
 def _seen_paths(spec: ServiceSpec, local_paths: set[str]) -> Iterator[str]:

@@ -152,7 +152,11 @@ def _places(view: SwarmView, homes: Homes, service: Service, slot: int, volumes:
 
 def group_of(view: SwarmView, volumes: Iterable[str], node_id: str, *, is_failover: bool = False) -> Group:
     """Return these volumes with all that is tied to them on a node."""
-    names, others = set(volumes), list(users_on(view, Homes(view), node_id))
+    return group_among(users_on(view, Homes(view), node_id), volumes, is_failover=is_failover)
+
+
+def group_among(of_node: Iterable[User], volumes: Iterable[str], *, is_failover: bool = False) -> Group:
+    names, others = set(volumes), list(of_node)
     users: list[User] = []
 
     def is_tied(user: User) -> bool:

@@ -1,4 +1,4 @@
-"""Accounts for everything that services write to: where it is, and whether a backup has it.
+"""Says of each entry of the inventory whether a backup has it.
 
 That a service "has backups" says too little. If its backup is a dump of its database, its volume of uploads isn't
 saved. So each mount is an item of its own. It begins with a *gap*, the reason why it has no backup, and loses that only
@@ -10,41 +10,31 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterator
 
+from msgspec.structs import asdict
+
 from shoal.core.data.backups.external import saved_times
 from shoal.core.data.backups.mount_labels import SkippedVolumes
 from shoal.core.data.backups.subject import Subject
 from shoal.core.data.backups.subjects import saves_all_data, subjects
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.inventory import ANONYMOUS, REMOTE, Entry, Inventory
 from shoal.core.data.volumes.last_backup import last_saved
-from shoal.core.data.volumes.moves.groups import may_be_running
-from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.services.data_sources import (
     has_slots,
-    is_folder,
     is_listed_in,
-    is_of_node,
     is_part_of,
-    is_replaceable,
-    planned_slots,
-    writable_sources,
 )
-from shoal.core.services.defaults import is_job
-from shoal.core.settings.service import BACKUP_SKIP, REPLACEABLE, has_shared_folders
+from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import NotFound
-from shoal.language.host_paths import is_data_folder
 from shoal.model.backups import BACKUPS
-from shoal.model.base import Struct, replace
-from shoal.model.containers.spec import Mount
+from shoal.model.base import replace
 from shoal.model.findings import causes
-from shoal.model.objects import Service, node_name
-from shoal.model.specs import ServiceSpec
 from shoal.model.status.finding import Finding
 from shoal.model.status.remedies import RemedyStep
 
-VOLUME, FOLDER, ANONYMOUS, REMOTE = "volume", "folder", "anonymous", "remote"
 # why data has no backup
 OPTED_OUT = "opted out"
 NO_BACKUP = "no backup is set up"
@@ -62,26 +52,18 @@ _REMEDIES = {
 }
 
 
-class DataItem(Struct):
-    """What one service writes to on one node. `node_id` is empty if it is on none, or on remote storage.
+class DataItem(Entry):
+    """An entry with its backups. `gap`: why no backup has it; empty if one does."""
 
-    `gap`: why no backup has it; empty if one does.
-    """
-
-    service: Service
-    slot: int
-    kind: str
-    name: str
-    target: str
-    node_id: str
     gap: str = ""
     saved_at_ns: int = 0
     proven_at_ns: int = 0
 
 
-def inventory(view: SwarmView) -> list[DataItem]:
+def with_backups(view: SwarmView) -> list[DataItem]:
     """Return the data of all services, whether they run or not."""
-    homes = Homes(view)
+    inventory = Inventory(view)
+    homes = inventory.homes
     backed_up, skipped = list(subjects(view)), SkippedVolumes(homes.catalog)
     dumping = {(subject.name, subject.slot) for subject in backed_up if subject.settings.command}
     # by node: what is saved there, and by which backup
@@ -96,7 +78,8 @@ def inventory(view: SwarmView) -> list[DataItem]:
         skipped.add_those_of(service)
     found, external = {}, {service.id: until_ns for service, until_ns in saved_times(view)}
     for service in view.services():
-        for item in (*_mounted(view, homes, service), *_anonymous(view, service)):
+        for entry in inventory.of_service(service):
+            item = DataItem(**asdict(entry), gap=_gap_without_backup(entry))
             if service.id in external:
                 until_ns = external[service.id]
                 accounted = replace(item, gap="" if until_ns else NOT_YET, saved_at_ns=until_ns)
@@ -107,17 +90,13 @@ def inventory(view: SwarmView) -> list[DataItem]:
             else:
                 accounted = item
             there = savers.get(item.node_id, [])
-            found[service.id, item.name, item.node_id] = _with_backups(view, homes.catalog, accounted, there)
+            found[service.id, item.name, item.node_id] = _accounted(view, homes.catalog, accounted, there)
     return list(found.values())
 
 
 def is_unsavable(view: SwarmView, item: DataItem) -> bool:
-    """Whether the swarm promises to save all data, and can't save this. The host's own directories are no data."""
-    is_of_system = item.kind == FOLDER and "{{" not in item.name and not is_data_folder(item.name)
-    is_dispensable = is_of_system or is_listed_in(
-        REPLACEABLE, item.service.spec, Mount(source=item.name, target=item.target)
-    )
-    return item.gap in (NOT_PORTABLE, UNNAMED) and not is_dispensable and saves_all_data(view)
+    """Whether the swarm promises to save all data, and can't save this."""
+    return item.is_data and item.gap in (NOT_PORTABLE, UNNAMED) and saves_all_data(view)
 
 
 def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
@@ -125,7 +104,7 @@ def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
     by_service: dict[tuple[str, bool], list[DataItem]] = {}
     # data that several services write to is reported for the first of them
     writers: dict[tuple[str, str], list[str]] = {}
-    for item in sorted(inventory(view), key=lambda item: (not has_slots(item.service.spec), item.service.spec.name)):
+    for item in sorted(with_backups(view), key=lambda item: (not has_slots(item.service.spec), item.service.spec.name)):
         if item.gap in _REMEDIES and (item.node_id or item.kind == REMOTE):
             if (item.name, item.node_id) not in writers:
                 by_service.setdefault((item.service.id, is_unsavable(view, item)), []).append(item)
@@ -145,7 +124,7 @@ def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
 
 def check_can_be_saved(view: SwarmView, name: str) -> None:
     """Raises NotFound with the remedy if a volume or folder is left out even by a service that has backups."""
-    gaps = {item.gap for item in inventory(view) if item.name == name}
+    gaps = {item.gap for item in with_backups(view) if item.name == name}
     if gaps and gaps <= {NOT_PORTABLE, UNNAMED}:
         raise NotFound(f"{source_text(name)} can't be backed up ({min(gaps)}): {_REMEDIES[min(gaps)].text}")
     if gaps == {OPTED_OUT}:
@@ -153,63 +132,15 @@ def check_can_be_saved(view: SwarmView, name: str) -> None:
 
 
 def item_text(item: DataItem) -> str:
-    return f"anonymous volume at {item.target}" if item.kind == ANONYMOUS else source_text(item.name)
+    return f"anonymous volume at {item.mount.target}" if item.kind == ANONYMOUS else source_text(item.name)
 
 
-def _mounted(view: SwarmView, homes: Homes, service: Service) -> Iterator[DataItem]:
-    """Yield the named volumes and folders of a service, each with the gap that it has if no backup saves it."""
-    spec = mounted_spec(view, service.spec)
-    if not any(writable_sources(spec, service.id, 1)):
-        return
-    slots = homes.slots_of(service.id)
-    for slot in sorted({*slots, *planned_slots(service)}):
-        ran_on = [task.node_id for task in slots.get(slot, ()) if task.node_id]
-        for source, mount in writable_sources(spec, service.id, slot):
-            is_remote = not is_of_node(mount) or (has_shared_folders(spec.labels) and not source.is_plain)
-            if is_remote:
-                kind, places = REMOTE, []
-            else:
-                kind = FOLDER if is_folder(source.name) else VOLUME
-                places = [_place(homes, spec.name, slot, source.name)] if has_slots(spec) else ran_on
-            gap = _gap_of_mount(spec, mount, is_portable=source.can_be_saved and not is_remote)
-            # data that is on no node is listed once
-            node_ids = dict.fromkeys(places or [""])
-            for node_id in node_ids:
-                name = source.name.replace("{{.Node.ID}}", node_id)
-                name = name.replace("{{.Node.Hostname}}", node_name(view.node(node_id), node_id))
-                yield DataItem(
-                    service=service,
-                    slot=slot,
-                    kind=kind,
-                    name=name if node_id else source.name,
-                    target=mount.target,
-                    node_id=node_id,
-                    gap=gap,
-                )
-
-
-def _gap_of_mount(spec: ServiceSpec, mount: Mount, *, is_portable: bool) -> str:
-    if is_listed_in(BACKUP_SKIP, spec, mount):
+def _gap_without_backup(entry: Entry) -> str:
+    if is_listed_in(BACKUP_SKIP, entry.service.spec, entry.mount):
         return OPTED_OUT
-    if not is_portable:
-        return NOT_PORTABLE
-    return NO_BACKUP
-
-
-def _anonymous(view: SwarmView, service: Service) -> Iterator[DataItem]:
-    for task in view.tasks_of_service(service.id):
-        if not may_be_running(task):
-            continue
-        for target, name in task.status.anonymous_volumes.items():
-            if target in task.status.unused_volumes:
-                continue
-            # a job isn't expected to keep anything
-            is_skipped = is_listed_in(BACKUP_SKIP, service.spec, Mount(target=target))
-            is_dispensable = is_skipped or is_replaceable(service.spec, target) or is_job(service.spec)
-            gap = OPTED_OUT if is_dispensable else UNNAMED
-            yield DataItem(
-                service=service, slot=task.slot, kind=ANONYMOUS, name=name, target=target, node_id=task.node_id, gap=gap
-            )
+    if entry.kind == ANONYMOUS:
+        return UNNAMED if entry.is_data else OPTED_OUT
+    return NO_BACKUP if entry.is_readable else NOT_PORTABLE
 
 
 def _place(homes: Homes, service_name: str, slot: int, source: str) -> str:
@@ -218,7 +149,7 @@ def _place(homes: Homes, service_name: str, slot: int, source: str) -> str:
     return binding.node_id if binding else ""
 
 
-def _with_backups(view: SwarmView, catalog: Catalog, item: DataItem, savers: list[tuple[str, Subject]]) -> DataItem:
+def _accounted(view: SwarmView, catalog: Catalog, item: DataItem, savers: list[tuple[str, Subject]]) -> DataItem:
     """Add what has been saved of an item, and whether a backup on its node goes on saving it."""
     covering = [(name, subject) for name, subject in savers if is_part_of(item.name, (name,))]
     for name in dict.fromkeys((item.name, *(name for name, _ in covering))):
