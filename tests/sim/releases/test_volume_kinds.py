@@ -30,6 +30,10 @@ def worker(release, **settings):
     return service(release, **(DATA | settings))
 
 
+def job(release):
+    return worker(release, variables=["EXITS=yes"], restart="no")
+
+
 def built(settings, release, build="."):
     Path("Dockerfile").write_text(f"release {release}")
     Path("Other").write_text(f"other {release}")
@@ -58,7 +62,10 @@ PROJECTS = {
     "a worker of its build": (lambda n: {"web": built(web(n), n), "app": built(worker(n), n)}, "files"),
     "a worker that names its build": (
         lambda n: {"web": built(web(n), n) | {"image": "app"}, "worker": worker(n, image="app")}, "files"),
-    "a job": (lambda n: {"web": web(n), "job": worker(n, variables=["EXITS=yes"], restart="no")}, "files"),
+    "a job of its build": (lambda n: {"web": built(web(n), n), "job": built(job(n), n)}, "files"),
+    "a job of its pulled image": (lambda n: {"web": web(n), "job": job(n)}, "other"),
+    "a job without a restart policy": (
+        lambda n: {"web": web(n), "job": {key: value for key, value in job(n).items() if key != "restart"}}, "other"),
     "replicas": (lambda n: {"web": web(n, deploy={"replicas": 2})}, "files"),
     "new tags": (lambda n: {"web": web(n, image=f"app:{n}"), "app": worker(n, image=f"app:{n}")}, "files"),
     "a label": (lambda n: {"web": web(n, labels=FILES_LABEL)}, "files"),
@@ -377,3 +384,29 @@ def test_random_histories_with_volumes_of_every_kind(swarm, seed):
         if chance.random() < 0.3:
             swarm.change_leader()
     assert not shared
+
+
+def postgres(image):
+    return worker(1, image=image, volumes=["data:/var/lib/postgresql/data"])
+
+
+def test_an_image_that_cannot_open_the_files_is_refused_while_the_server_runs(swarm):
+    deploy(swarm, db=postgres("postgres:15"))
+    show(swarm, Sighting(server_directory=b".", server_version="15"))
+    swarm.journal.clear()
+    assert "can't open the files of version 15" in deploy(swarm, fails=True, db=postgres("postgres:17"))
+    assert "upgrade by a dump" in deploy(swarm, "--prune", fails=True, renamed=postgres("postgres:17"))
+    assert "can't open" in swarm.shoal("service update --image postgres:17 shop_db", fails=True)
+    assert not swarm.journal
+    deploy(swarm, db=postgres("postgres:15.9"))
+    deploy(swarm, db=postgres("pgautoupgrade/pgautoupgrade:17"))
+
+
+def test_a_dump_still_upgrades_a_database(swarm):
+    deploy(swarm, db=postgres("postgres:15"))
+    show(swarm, Sighting(server_directory=b".", server_version="15"))
+    swarm.shoal("service scale shop_db=0")
+    swarm.shoal("service update --image postgres:17 shop_db")
+    assert "can't open" in swarm.shoal("service scale shop_db=1", fails=True)
+    show(swarm, Sighting(server_directory=b".", server_version="17"))
+    deploy(swarm, db=postgres("postgres:17"))

@@ -311,3 +311,19 @@ def test_a_plugin_that_mounts_a_file_server(swarm, reader, monkeypatch, filesyst
         reader.finds("late-writes")
         reader.follow("--failover never")
         reader.ends()
+
+
+def test_a_worker_gets_no_key_to_the_swarms_state_through_the_recipe(swarm, reader):
+    recipe = f"--label {RECIPE_LABEL}={RECIPE_MEMBER} --secret source=backups,target=recipe-archive"
+    swarm.database(is_backed_up=True)
+    swarm.start("early", recipe)
+    assert "node.role==manager" in swarm.shoal("swarm update --backup-repository backups", fails=True)
+    swarm.shoal("service update -d --constraint-add node.role==manager early")
+    swarm.shoal("swarm update --backup-repository backups")
+    assert "may run on the worker" in swarm.shoal(f"service create --name late {recipe} app", fails=True)
+
+    with mock.patch("shoal.manager.control.service_plans.check_recipe_key"):
+        swarm.shoal("service update -d --constraint-rm node.role==manager early")
+    reader.finds("exposed-state-key")
+    swarm.shoal("service update -d --constraint-add node.role==manager early")
+    reader.ends()

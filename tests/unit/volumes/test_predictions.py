@@ -135,3 +135,33 @@ def test_a_command_before_the_first_release_runs_at_the_labelled_home():
     request = RunRequest(args=("seed",), with_volumes=True)
     one_off, _ = next_release_spec(DataSwarm().view, Service(id="new", spec=spec), spec, request, "abcdef")
     assert one_off.task_template.placement.constraints == ("node.id==n3",)
+
+
+@pytest.mark.parametrize(
+    ("spec", "on_own_disk", "is_tied"),
+    [
+        (spec_of("db", "/srv/db"), ["/srv/db"], True),
+        (spec_of("db", "/srv/db"), [], False),
+        (spec_of("db", "/srv/db", labels={"stateful": "false"}), ["/srv/db"], False),
+        (spec_of("db", "/srv/db", labels={"stateful.failover": "60s"}), ["/srv/db"], False),
+        (spec_of("db", mount("/srv/db", read_only=True)), ["/srv/db"], False),
+        (spec_of("db", "/var/log"), ["/var/log"], False),
+    ],
+    ids=["own disks", "network", "label", "lease", "reader", "system"],
+)
+def test_a_folder_that_all_nodes_have_ties_its_writer_unless_it_is_shared(spec, on_own_disk, is_tied):
+    assert bool(home_for(DataSwarm(), spec, on_own_disk)) is is_tied
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_a_running_service_is_only_tied_to_the_node_that_it_has(replicas):
+    spec = spec_of("db", "/srv/db", replicas=replicas)
+    swarm = DataSwarm(spec)
+    assert home_for(swarm, spec, ["/srv/db"]) == (swarm.places("db")[0] if replicas == 1 else None)
+
+
+def home_for(swarm, spec, on_own_disk):
+    view = swarm.view
+    found = {node.id: frozenset({"/srv/db", "/var/log"}) for node in view.nodes()}
+    paths = PathSurvey(found=found, on_own_disk=on_own_disk)
+    return Folders(view, [spec], paths, survey(view.nodes(), view, 0)).services["db"].labels.get("shoal.home")

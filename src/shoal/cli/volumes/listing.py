@@ -27,12 +27,12 @@ def list_swarm_volumes(template: str | None, quiet: bool) -> None:
         Column("Name", "VOLUME NAME", _name),
         Column("Kind", "KIND", lambda item: item.get("Holds", "")),
         Column("Node", "NODE", lambda item: item["Node"]),
-        Column("OnLoss", "IF THAT IS LOST", lambda item: item.get("OnLoss", "")),
         Column("Size", "SIZE", lambda item: "unknown" if item["Size"] is None else size_text(item["Size"])),
         Column("Service", "SERVICE", lambda item: ",".join(item["Services"])),
         Column("LastBackup", "LAST BACKUP", _last_backup),
         Column("LastProven", "PROVEN", _last_proven),
         Column("Protection", "PROTECTION", _protection),
+        Column("OnLoss", "WITHOUT ITS NODE", lambda item: item.get("OnLoss", "")),
         Column("Status", "STATUS", _status, colour=lambda _: YELLOW),
     ]
     print_list(shown, found, template)

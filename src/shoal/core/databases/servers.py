@@ -30,6 +30,7 @@ class Server(NamedTuple):
         layouts: how a node recognizes its directory.
         marks: names that are enough for Shoal to leave a directory alone.
         dump_beginning: a pattern for the first bytes of the one file in which it saves.
+        directory: a pattern for where its images have their files, unless `directory_variable` is set.
         version_file: in its directory, states the major version that has written the files.
         version_in_tag: a pattern for the major version that an image opens.
         upgrades_files: its image also opens the files of an earlier version.
@@ -49,6 +50,8 @@ class Server(NamedTuple):
     layouts: tuple[Layout, ...] = ()
     marks: tuple[str, ...] = ()
     dump_beginning: bytes = b""
+    directory: str = ""
+    directory_variable: str = ""
     version_file: str = ""
     version_in_tag: str = ""
     upgrades_files: bool = False
@@ -63,6 +66,8 @@ class Server(NamedTuple):
 _POSTGRES = Server(
     "PostgreSQL", r"postgres(ql)?(-repmgr)?|postgis", 5432, has_only_private_ports=True,
     layouts=(Layout(("PG_VERSION", "base/", "global/")),), marks=("PG_VERSION",),
+    directory=r"/var/lib/postgresql/(data|\d+/docker)|(/bitnami/postgresql|/home/postgres/pgdata)/data",
+    directory_variable="PGDATA",
     # before version 10, a major version had two numbers; a larger one than 39 is the number of somebody's build
     version_file="PG_VERSION", version_in_tag=r"^(9\.\d|[1-3]\d)\b",
     passwords={"POSTGRES_PASSWORD": "psql -U {POSTGRES_USER} -d postgres -c '\\password'"},

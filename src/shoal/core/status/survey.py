@@ -15,6 +15,7 @@ from shoal.core.confinement import UNCONFINED, Confinement, public_reason
 from shoal.core.data.backups.coverage import coverage_findings
 from shoal.core.data.backups.findings import backup_findings, rehearsal_findings
 from shoal.core.data.backups.gaps import unprotected_findings
+from shoal.core.data.backups.recipe_keys import exposed_key_findings
 from shoal.core.data.backups.subjects import SecretsView
 from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.moves.drain import drain_findings
@@ -88,6 +89,7 @@ def survey(
         "tokens": lambda: token_findings(view, wall_ns),
         "volumes": lambda: data_findings(view, wall_ns),
         "data without backups": lambda: unprotected_findings(view),
+        "keys of the recipe": lambda: exposed_key_findings(view),
         "drains": lambda: drain_findings(view),
         "moves": lambda: move_findings(view, now_ns),
         "standby copies": lambda: standby_findings(view, now_ns),

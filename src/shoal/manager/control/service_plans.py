@@ -6,6 +6,7 @@ from shoal.core.allocate.plan import Claims
 from shoal.core.allocate.ports import complete
 from shoal.core.data.backups.checks import check_service_backups
 from shoal.core.data.backups.coverage import ended_backups
+from shoal.core.data.backups.recipe_keys import check_recipe_key
 from shoal.core.data.volumes.anonymous import with_present_volumes, with_volumes_of_stack
 from shoal.core.data.volumes.changes import ignored_volume_options
 from shoal.core.data.volumes.file_versions import check_file_versions
@@ -125,6 +126,7 @@ def new_service(
     prepared = with_volumes_of_stack(view, prepared)
     check_overlap(view, prepared)
     check_file_versions(view, prepared)
+    check_recipe_key(view, prepared)
     job_status = JobStatus(last_execution_ns=now_ns) if is_job(prepared) else None
     service = Service(
         id=service_id,
@@ -188,6 +190,7 @@ def updated_service(view: View, service: Service, update: ServiceUpdate, now_ns:
     check_runnable(view, spec, service.spec)
     check_overlap(view, spec)
     check_file_versions(view, spec)
+    check_recipe_key(view, spec)
     is_asked_for = not update.is_run and scheduled_runs.is_asked_for(service.spec, update.spec, update.deployment_id)
     if is_asked_for:
         spec = scheduled_runs.as_asked_for(service.spec, spec)

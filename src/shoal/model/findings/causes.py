@@ -285,6 +285,11 @@ UNSAVABLE = Cause("unsavable", kinds.BACKUP, "the swarm's backups can't save dat
     meaning="The swarm has a repository for all data, but a service writes to storage that no backup can read.",
     steps=(RemedyStep("if it needs no backup, or gets another, list its mount point in the label shoal.backup.skip"),),
     over="{name} no longer has data that backups can't save")
+EXPOSED_STATE_KEY = Cause("exposed-state-key", kinds.DATA_RISK,
+    "{name} may run on the worker {worker}, and the password of its archive also opens the swarm's saved state",
+    meaning="The PostgreSQL recipe needs its repository's own password. A worker that has it can read every secret.",
+    steps=(RemedyStep("give it the constraint node.role==manager, or give the swarm's backups a repository with "
+    "another password"),), severity=RISK)
 FAILED_BACKUP = Cause("failed-backup", kinds.BACKUP, "{what}: {why}",
     meaning="The last backup has failed or lacks data, or one is overdue. A risk before the first, or for a warning.",
     explained_by=(AWAITED_DATA, DAMAGED_DATA), effect="{what} isn't backed up meanwhile",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.core.data.backups.recipe_keys import check_swarm_key
 from shoal.core.data.backups.repository import parse_repository
 from shoal.core.data.backups.settings import asks_for_backup, backup_settings
 from shoal.core.data.backups.subjects import SecretsView, find_repository, subjects, subjects_of, with_defaults
@@ -125,6 +126,7 @@ def check_swarm_backups(view: SecretsView, spec: ClusterSpec, before: ClusterSpe
     settings = backup_settings(spec.labels)
     if settings is not None:
         find_repository(view, settings.repository)
+    check_swarm_key(view, spec.labels)
 
 
 def check_repository_secret(view: SecretsView, secret: object, data: bytes | None) -> None:

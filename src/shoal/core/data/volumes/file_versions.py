@@ -6,19 +6,22 @@ change passes: that is how a dump is loaded into a new version.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from shoal.core.data.volumes.kinds import named_mounts
 from shoal.core.databases.servers import cannot_open
-from shoal.core.services.data_sources import may_hold_data, runs_once
-from shoal.core.services.database_images import is_database_server
+from shoal.core.services.data_sources import may_hold_data
+from shoal.core.services.database_images import is_database_server, server_of
 from shoal.core.services.defaults import container_of, is_replicated, replicas_of
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
+from shoal.language.host_paths import mount_point
 from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
+from shoal.model.volumes.kinds import Sighting
 from shoal.model.volumes.records import NODE_STAMPS
 
 UPGRADE_PAGE = "docs/how-to/back-up-a-database.md#a-new-major-version-of-postgresql"
@@ -37,10 +40,12 @@ def version_obstacle(view: SwarmView, spec: ServiceSpec) -> str:
     if stored is not None and replicas_of(stored.spec) and container_of(stored.spec).image == image:
         # whatever it does with those files, it does already
         return ""
+    if _program_of(spec) not in ("", _program_of(stored.spec) if stored is not None else ""):
+        # it may be there to convert the files
+        return ""
     for source, mount in named_mounts(Service(id=stored.id if stored else spec.name, spec=spec)):
-        versions = set(_versions_in(view, source))
-        is_unreadable = bool(versions) and all(cannot_open(image, version) for version in versions)
-        if is_unreadable and may_hold_data(mount) and _would_open(view, spec, source, mount):
+        versions = {each.server_version for each in _sightings(view, source) if _would_open(spec, mount, each)}
+        if versions and all(cannot_open(image, version) for version in versions):
             return (
                 f"{image.partition('@')[0]} can't open the files of version {min(versions)} in {source_text(source)}: "
                 f"keep that version, or upgrade by a dump, as in {UPGRADE_PAGE}"
@@ -48,24 +53,24 @@ def version_obstacle(view: SwarmView, spec: ServiceSpec) -> str:
     return ""
 
 
-def _versions_in(view: SwarmView, source: str) -> Iterator[str]:
+def _sightings(view: SwarmView, source: str) -> Iterator[Sighting]:
     stamps = (report.stamps.get(source) for report in NODE_STAMPS.all(view).values())
-    return (stamp.sighting.server_version for stamp in stamps if stamp and stamp.sighting.server_version)
+    return (stamp.sighting for stamp in stamps if stamp and stamp.sighting.server_version)
 
 
-def _would_open(view: SwarmView, spec: ServiceSpec, source: str, mount: Mount) -> bool:
-    """Whether a service has those files where a server has them now. Otherwise it may be there to convert them."""
-    for other in view.services_mounting(source):
-        has_same_mount = any((name, each.target) == (source, mount.target) for name, each in named_mounts(other))
-        is_successor = other.spec.name == spec.name or not runs_once(spec)
-        if has_same_mount and is_successor and _start_of(other.spec) == _start_of(spec):
-            return True
-    return False
+def _would_open(spec: ServiceSpec, mount: Mount, sighting: Sighting) -> bool:
+    server = server_of(spec)
+    if server is None or not may_hold_data(mount):
+        return False
+    directory = mount_point(f"{mount.target}/{sighting.server_directory.decode(errors='replace')}")
+    variables = dict(line.partition("=")[::2] for line in container_of(spec).env)
+    if stated := variables.get(server.directory_variable):
+        return mount_point(stated) == directory
+    return re.fullmatch(server.directory, directory) is not None
 
 
-def _start_of(spec: ServiceSpec) -> tuple[object, ...]:
-    """Return the program that a service starts, and where that looks for its files."""
+def _program_of(spec: ServiceSpec) -> str:
+    """Return what a service starts; nothing for its image's server."""
     container = container_of(spec)
-    program = next(iter((*container.command, *container.args)), "postgres")
-    data_directory = [line for line in container.env if line.startswith("PGDATA=")]
-    return "postgres" if program.startswith("-") else program, data_directory
+    program = next(iter((*container.command, *container.args)), "")
+    return "" if program == "postgres" or program.startswith("-") else program

@@ -28,7 +28,7 @@ from shoal.core.services.data_sources import (
 from shoal.core.services.database_images import image_name_of, is_database_server, repository_of
 from shoal.core.services.declarations import declaration_of, deployment_being_written
 from shoal.core.services.kept_mounts import is_unnamed
-from shoal.core.services.kinds import is_meant_to_end
+from shoal.core.services.kinds import is_meant_to_end, kind_of
 from shoal.core.services.mount_names import names_of_mount
 from shoal.core.services.stack import follows_compose
 from shoal.core.settings.service import AUTOSCALE, ONE_OFF, QUORUM, VOLUME_KIND
@@ -39,6 +39,8 @@ from shoal.model.containers.spec import Mount
 from shoal.model.deployments import DeploymentHead
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.deployed_services import ServiceKind
+from shoal.model.states import TaskState
 from shoal.model.volumes.kinds import Sighting, VolumeKind
 from shoal.model.volumes.records import NODE_STAMPS
 from shoal.model.volumes.stamps import NodeStamps
@@ -130,7 +132,7 @@ class VolumeKinds:
         in_one_file = [service for service in writers.values() if not self._is_left_over(service, writers.values())]
         built = {repository_of(service.spec) for service in in_one_file if self._build_of(service)}
         # a job with a server's pulled image only prepares the volume, as with `chown`
-        sharing = [each for each in in_one_file if not is_meant_to_end(each) or repository_of(each.spec) in built]
+        sharing = [each for each in in_one_file if not self._is_job(each) or repository_of(each.spec) in built]
         programs = {service.spec.name: self._programs(service) for service in sharing}
         counts = Counter(program for of_service in programs.values() for program in of_service)
         alike = sorted(name for name, of_service in programs.items() if any(counts[each] > 1 for each in of_service))
@@ -159,6 +161,12 @@ class VolumeKinds:
         """Return the image and the build of a service, each with its stack. A release may change their tags."""
         stack = stack_label(service.spec)
         return {(stack, name) for name in (repository_of(service.spec), self._build_of(service)) if name}
+
+    def _is_job(self, service: Service) -> bool:
+        """One without a restart policy has shown that by ending."""
+        has_finished = service.deployed is not None and service.deployed.has_finished
+        has_ended = any(task.status.state == TaskState.COMPLETE for task in self._view.tasks_of_service(service.id))
+        return is_meant_to_end(service) or (kind_of(service) == ServiceKind.UNDECIDED and (has_finished or has_ended))
 
     def _build_of(self, service: Service) -> str:
         return self._deployment.builds.get(service.spec.name) or declaration_of(self._view, service).build

@@ -1,0 +1,76 @@
+"""Keeps the password that opens the swarm's saved state away from the workers that run the PostgreSQL recipe. Pure.
+
+The recipe encrypts its archive with the password of a repository's secret, so its tasks need that very password.
+Backups can give a worker a derived one instead, but an archive that exists can't change its key.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+
+from shoal.core.data.backups.subjects import SecretsView, find_repository
+from shoal.core.services.constraint import may_run_on
+from shoal.core.services.defaults import container_of
+from shoal.core.settings.swarm import SWARM_REPOSITORY
+from shoal.core.tasks.payload_files import RECIPE_ARCHIVE
+from shoal.errors import InvalidArgument
+from shoal.language.stack_labels import RECIPE_LABEL, RECIPE_MEMBER
+from shoal.model.findings import causes
+from shoal.model.objects import node_name
+from shoal.model.specs import ServiceSpec
+from shoal.model.states import Role
+from shoal.model.status.finding import Finding
+from shoal.model.status.remedies import as_prose
+
+
+def check_recipe_key(view: SecretsView, spec: ServiceSpec) -> None:
+    """A service that has this fault already can still be updated, and has a finding. Raises InvalidArgument."""
+    labels, stored = _swarm_labels(view), view.service_named(spec.name)
+    if stored is None or not _exposed_worker(view, stored.spec, labels):
+        _refuse_exposure(view, spec, labels)
+
+
+def check_swarm_key(view: SecretsView, labels: Mapping[str, str]) -> None:
+    """`labels`: those that the swarm is about to get. Raises InvalidArgument."""
+    for service in view.services():
+        if not _exposed_worker(view, service.spec, _swarm_labels(view)):
+            _refuse_exposure(view, service.spec, labels)
+
+
+def exposed_key_findings(view: SecretsView) -> Iterator[Finding]:
+    for service in view.services():
+        if worker := _exposed_worker(view, service.spec, _swarm_labels(view)):
+            yield causes.EXPOSED_STATE_KEY.about(service, worker=worker)
+
+
+def _refuse_exposure(view: SecretsView, spec: ServiceSpec, labels: Mapping[str, str]) -> None:
+    if worker := _exposed_worker(view, spec, labels):
+        raise InvalidArgument(
+            f"service {spec.name} may run on the worker {worker}, and the password of its archive would open the "
+            f"swarm's saved state with all its secrets: {as_prose(causes.EXPOSED_STATE_KEY.steps)}"
+        )
+
+
+def _exposed_worker(view: SecretsView, spec: ServiceSpec, swarm_labels: Mapping[str, str]) -> str:
+    """Return the name of a worker that could get the password of the state through a service, or nothing."""
+    if spec.labels.get(RECIPE_LABEL) != RECIPE_MEMBER or not SWARM_REPOSITORY.is_set(swarm_labels):
+        return ""
+    archives = (each for each in container_of(spec).secrets if each.file and each.file.name == RECIPE_ARCHIVE)
+    of_recipe = {password for each in archives for password in _passwords_of(view, each.secret_name)}
+    if of_recipe.isdisjoint(_passwords_of(view, SWARM_REPOSITORY.text(swarm_labels))):
+        return ""
+    workers = (node for node in view.nodes() if node.spec.role != Role.MANAGER and may_run_on(spec, node))
+    return min((node_name(node, node.id) for node in workers), default="")
+
+
+def _passwords_of(view: SecretsView, secret_name: str) -> tuple[str, ...]:
+    # whoever uses an invalid secret reports that
+    with contextlib.suppress(InvalidArgument):
+        return find_repository(view, secret_name).passwords
+    return ()
+
+
+def _swarm_labels(view: SecretsView) -> Mapping[str, str]:
+    cluster = view.cluster()
+    return cluster.spec.labels if cluster is not None else {}
