@@ -89,7 +89,10 @@ class FilledVolume:
         return _attribute_of(self._data, OWNERS_ATTRIBUTE).split("\0")
 
     def is_up_to_date(self, image_id: str) -> bool:
-        return self.ledger.image_id == image_id and self.ledger.marked_inode == self._data.stat().st_ino
+        return self.ledger.image_id == image_id and self._has_taken_stock()
+
+    def _has_taken_stock(self) -> bool:
+        return self.ledger.has_marks and self.ledger.inode == self._data.stat().st_ino
 
     def _marked_directories(self) -> Iterator[tuple[str, dict[str, str]]]:
         """Yield the directories that are as an image has left them under 0.9, with their files."""
@@ -116,7 +119,7 @@ class FilledVolume:
             with contextlib.suppress(OSError), self._opened(path) as folder:
                 for name, digest in files.items():
                     _mark(folder / name, digest)
-        self._save(directories=directories, marked_inode=self._data.stat().st_ino)
+        self._save(directories=directories, inode=self._data.stat().st_ino, has_marks=True)
 
     def _has_any(self, path: str, files: Files) -> bool:
         with contextlib.suppress(OSError), self._opened(path) as folder:
@@ -126,7 +129,7 @@ class FilledVolume:
 
     def follow(self, tree: ImageTree) -> str:
         """Return the path of a file that differs from the image's and stays, or nothing. Raises OSError."""
-        if self.ledger.marked_inode != self._data.stat().st_ino:
+        if not self._has_taken_stock():
             self._take_stock(tree.image_id)
         earlier, wanted = self.ledger.directories, tree.digests()
         is_interrupted = self.ledger.is_changing

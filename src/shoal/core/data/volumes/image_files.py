@@ -26,14 +26,16 @@ class Ledger(Struct):
         image_id: the image that it follows; empty while there is more to do for that.
         directories: the files of that image in each, by its path in the volume.
         is_changing: some files may be those of the next image already.
-        marked_inode: of the volume's directory, whose files have their marks. After a restore it has another one.
+        inode: of the volume's directory. After a restore it has another one, with other files.
+        has_marks: its files have their marks, which they lack under 0.9.
     """
 
     owners: tuple[str, ...] = ()
     image_id: str = ""
     directories: dict[str, dict[str, str]] = {}
     is_changing: bool = False
-    marked_inode: int = 0
+    inode: int = 0
+    has_marks: bool = False
 
 
 class Step(Enum):
