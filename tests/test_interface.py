@@ -19,6 +19,7 @@ from tests.system.releases import PREVIOUS, extract
 UNUSED_BY_PREDECESSOR = {
     "field CertificateCall feature_level",
     "field JoinGroupCall feature_level",
+    "field Ledger pending",
     "field PreviewRequest Stack",
     "field type=cluster founding_level",
     "field type=open-session accepts_any_label",
