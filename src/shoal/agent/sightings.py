@@ -27,6 +27,8 @@ async def new_sighting(
     found = await disk.find_databases(source, mounted_at, known, is_thorough)
     if found.server_directory:
         return found
+    directory = await disk.inspect(source, mounted_at, b"")
+    found = replace(found, is_unwritten=bool(directory.inode) and not directory.has_entries and not directory.is_stub)
     locks = await disk.held_locks(mounted_at)
     if known.has_lasting_lock:
         return replace(found, has_lasting_lock=bool(locks) or not is_settled)

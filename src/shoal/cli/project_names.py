@@ -89,7 +89,10 @@ def check_is_no_service(name: str, project: Project) -> None:
             f"`shoal deploy {stack}` updates the services that have changed; for a second stack of that name, "
             f"set COMPOSE_PROJECT_NAME={name}"
         )
-    click.echo(f"warning: {name} is a service, but this deploys the whole project, as a stack of that name", err=True)
+    from shoal.cli.effects import print_effects
+    from shoal.model.stacks.effects import caution
+
+    print_effects([caution(f"{name} is a service, but this deploys the whole project, as a stack of that name")])
 
 
 def stack_and_rest(first: str | None, rest: tuple[str, ...], given: Mapping[str, Any]) -> tuple[str, tuple[str, ...]]:

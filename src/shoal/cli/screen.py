@@ -10,11 +10,14 @@ import io
 import os
 import re
 import sys
+import textwrap
 from collections.abc import Iterable, Mapping
 from typing import TextIO
 
+import click
+
 from shoal.cli.windows import IS_WINDOWS, TERMINAL_OUTPUT, set_console_mode
-from shoal.lib.safe_text import printable_lines
+from shoal.lib.safe_text import printable_line, printable_lines
 
 DUMB = "dumb"
 RED = "31"
@@ -104,3 +107,19 @@ def share_colour(text: str) -> str:
     running, _, rest = text.partition("/")
     wanted = rest.partition(" ")[0]
     return YELLOW if running.isdecimal() and wanted.isdecimal() and int(running) < int(wanted) else ""
+
+
+def say(text: str) -> None:
+    """Print a sentence; on a terminal, wrap it at words."""
+    width = terminal_width()
+    text = printable_line(text)
+    if width:
+        text = "\n".join(wrapped_at_words(text, width - 1))
+    click.echo(text)
+
+
+def wrapped_at_words(text: str, width: int) -> list[str]:
+    """A command stays on one line, so that it can be copied."""
+    glued = re.sub("`[^`]*`", lambda command: command[0].replace(" ", "\0"), text)
+    lines = textwrap.wrap(glued, width, break_long_words=False, break_on_hyphens=False)
+    return [line.replace("\0", " ") for line in lines] or [""]

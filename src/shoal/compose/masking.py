@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from shoal.language.confidential import looks_confidential
+from shoal.language.confidential import MIN_PASSWORD_CHARACTERS, is_shown_in_plans, looks_confidential
 from shoal.lib.json_types import ReadOnlyJson
 
 _COMMANDS = frozenset({"Args", "Command", "Test"})
 _FREE_PAIRS = frozenset({"Labels", "Options", "DriverOpts"})
-# shorter values, such as `true`, are in too many commands
-MIN_PASSWORD_CHARACTERS = 6
 
 
 class Masked(str):
@@ -81,6 +79,6 @@ def _masked_variables(lines: list[str], others: list[str], *, hides_all: bool) -
 
 def _masked_variable(line: str) -> str:
     name, _, value = line.partition("=")
-    if len(value) < MIN_PASSWORD_CHARACTERS and not looks_confidential(name):
+    if is_shown_in_plans(name, value):
         return line
     return MaskedVariable(line)

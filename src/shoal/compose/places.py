@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from shoal.compose.loading.cursor import Cursor
-from shoal.model.deployments import Remark
+from shoal.model.base import replace
+from shoal.model.stacks.effects import Effect, Place
 
 _CONTAINER = ("TaskTemplate", "ContainerSpec")
 # fields of a service's spec by topic, each with the keys of the file that may have set it
@@ -59,11 +60,11 @@ class Places:
     """File, line and key of the objects of a stack and of their settings."""
 
     def __init__(self) -> None:
-        self._places: dict[tuple[str, str, str, str], str] = {}
+        self._places: dict[tuple[str, str, str, str], Place] = {}
 
     def note(self, cursor: Cursor, name: str, topic: str = "", detail: str = "", kind: str = "service") -> None:
         """Note where an object, or one of its settings, is written."""
-        self._places.setdefault((kind, name, topic, detail), cursor.where)
+        self._places.setdefault((kind, name, topic, detail), cursor.place)
 
     def note_service(self, cursor: Cursor, name: str) -> None:
         """Note where a service is, and its settings apart from single ports and mounts."""
@@ -78,15 +79,12 @@ class Places:
                     for each in found.elements():
                         self.note(each, name, topic, str(each.value))
 
-    def where(self, remark: Remark) -> str:
-        """Return the most exact place that is known for a remark: file, line and key."""
-        keys = ((remark.topic, remark.detail), (remark.topic, ""), ("", ""))
-        return next(filter(None, (self._places.get((remark.kind, remark.name, *key)) for key in keys)), "")
-
-    def describe(self, remark: Remark) -> str:
-        """Return a remark with the name of its object and its place."""
-        where = self.where(remark)
-        return f"{remark.name}: {remark.text}" + (f" ({where})" if where else "")
+    def placed(self, effect: Effect) -> Effect:
+        """Return an effect with the most exact place that is known for its object and setting."""
+        name = effect.name or (effect.service if effect.topic else "")
+        keys = ((effect.topic, effect.detail), (effect.topic, ""), ("", ""))
+        known = filter(None, (self._places.get((effect.object_kind, name, *key)) for key in keys))
+        return replace(effect, place=next(known, effect.place))
 
 
 def _below(cursor: Cursor, path: str) -> Cursor | None:

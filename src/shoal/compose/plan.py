@@ -36,7 +36,7 @@ class PlannedChange(Struct):
     """The change to one object, with one of the actions above. `fields` has lines like `path: before -> after`.
 
     `replaces_tasks` tells whether tasks of a service are replaced, `keeps_tasks` whether others then stay, and `is_run`
-    that it is a job which runs. `effects` and `warnings` are lines about that. `is_outside`: the service isn't in the
+    that it is a job which runs. `effects` are lines about that. `is_outside`: the service isn't in the
     files, but uses one of their secrets or configs.
     `has_new_data`: of a secret or config, None if unknown.
     `by_hand`: people have changed the service since it was deployed. `awaits_build`: only its build will tell whether
@@ -51,7 +51,6 @@ class PlannedChange(Struct):
     keeps_tasks: bool = False
     is_run: bool = False
     effects: tuple[str, ...] = ()
-    warnings: tuple[str, ...] = ()
     is_outside: bool = False
     has_new_data: bool | None = None
     by_hand: ChangesByHand | None = None
@@ -116,7 +115,6 @@ def forecast_change(
         keeps_tasks=bool(forecast["Kept"]),
         is_run=is_run,
         effects=tuple(effects),
-        warnings=tuple(forecast["Warnings"]),
         is_outside=is_outside,
         awaits_build=awaits_build,
     )

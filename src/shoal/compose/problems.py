@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 from shoal.errors import InvalidArgument
 
 MAX_PROBLEMS = 100
-# about a key of a file, and about an object of the swarm
-_OF_KEY = re.compile(r"\S+:[0-9]+: (?P<key>\S+): (?P<text>.*)")
-_OF_OBJECT = re.compile(r"(?P<key>\S+): (?P<text>.*) \(\S+:[0-9]+: \S+\)")
 
 
 class Problems:
@@ -49,15 +45,3 @@ class Problems:
         """Raise InvalidArgument with all messages, if there are any."""
         if self.messages:
             raise InvalidArgument("\n".join(self.messages))
-
-
-def without_repeats(warnings: Iterable[str]) -> list[str]:
-    """Return one line for all warnings that say the same about different keys."""
-    first_lines: dict[str, str] = {}
-    keys: dict[str, list[str]] = {}
-    for warning in dict.fromkeys(warnings):
-        placed = _OF_KEY.fullmatch(warning) or _OF_OBJECT.fullmatch(warning)
-        text = placed["text"] if placed else warning
-        if first_lines.setdefault(text, warning) != warning and placed:
-            keys.setdefault(text, []).append(placed["key"])
-    return [f"{line} (also {', '.join(keys[text])})" if text in keys else line for text, line in first_lines.items()]

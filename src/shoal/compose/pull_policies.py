@@ -100,7 +100,7 @@ def _newer_of_build_and_push(image: str, sources: Sources) -> Choice:
 def _always_pulled(image: str, may_build: bool, sources: Sources) -> Choice:
     is_in_swarm = sources.is_built or sources.is_loaded
     if not (may_build or is_in_swarm):
-        return Choice()
+        return Choice(resolve="always")
     if digest := sources.registry_digest():
         # by its name alone, the swarm's own image would come first
         return Choice(digest=digest)

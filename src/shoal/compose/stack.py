@@ -1,6 +1,6 @@
 """Converts a project to a stack: the requests that create its objects, with the name of the stack as a prefix.
 
-Services refer to secrets and configs by name; their ids are added when the stack is deployed. `warnings` lists
+Services refer to secrets and configs by name; their ids are added when the stack is deployed. `advice` lists
 everything that a swarm can't do.
 """
 
@@ -38,6 +38,7 @@ from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
 from shoal.lib.user_text import lenient_text
 from shoal.model.base import Struct, replace
+from shoal.model.stacks.effects import Effect, file_advice
 
 DEFAULT_NETWORK = "default"
 COMMAND_KEY = "x-command"
@@ -100,8 +101,7 @@ class Stack(Struct):
     external_volumes: tuple[str, ...] = ()
     # sources of bind mounts, each with a variable in it that is not set
     incomplete_paths: dict[str, str] = {}
-    warnings: tuple[str, ...] = ()
-    notes: tuple[str, ...] = ()
+    advice: tuple[Effect, ...] = ()
     # the services that have finished if they exit with 0 (core/tasks/identity.py)
     may_finish: tuple[str, ...] = ()
     # the ports for which a file writes the address 0.0.0.0, each after its service
@@ -129,12 +129,12 @@ def make_stack(
         InvalidArgument: without `problems`, all errors in the project; names file, line and key of each.
     """
     top = Cursor(project.values, "", Position())
-    conversion = Conversion(name, problems or Problems(), project.warnings, builds=builds)
+    conversion = Conversion(name, problems or Problems(), project.advice, builds=builds)
     _refuse_encrypted(top, conversion.problems)
     _refuse_secret_references(top, conversion.problems)
     commands: dict[str, SecretCommand] = {}
     payloads = _payloads(conversion, top, partial(_data, read=read, project=project, warn=conversion.warn), commands)
-    networks = _objects(conversion, top, "network", partial(_network, note=conversion.note))
+    networks = _objects(conversion, top, "network", partial(_network, warn=conversion.warn))
     volumes = _objects(conversion, top, "volume", _volume)
     conversion.volumes = {key: (each.name, each.body) for key, each in volumes.items()}
     conversion.networks = {key: each.name for key, each in networks.items()}
@@ -142,8 +142,8 @@ def make_stack(
     services = _services(conversion, _section(top, "services"), project)
     full = f"{name}_{DEFAULT_NETWORK}"
     for key in sorted(set(networks) - conversion.networks_used):
-        conversion.warn(f"network {key} is unused, and is not created")
-    networks.setdefault(DEFAULT_NETWORK, _Object(full, _network(top, full, name, {}, conversion.note)))
+        conversion.advice.append(file_advice(f"network {key} is unused, and is not created"))
+    networks.setdefault(DEFAULT_NETWORK, _Object(full, _network(top, full, name, {}, conversion.warn)))
     used = [each for key, each in networks.items() if key in conversion.networks_used]
     choices = file_choices(project, conversion.problems)
     if problems is None:
@@ -165,10 +165,9 @@ def make_stack(
         folders=creatable_folders(services.values(), conversion.folders),
         file_choices=choices,
         written_paths=frozenset(conversion.written_paths),
-        notes=tuple(conversion.notes),
         may_finish=tuple(conversion.may_finish),
         ports_meant_public=frozenset(conversion.ports_meant_public),
-        warnings=tuple(conversion.warnings),
+        advice=tuple(dict.fromkeys(conversion.advice)),
         passwords=frozenset(passwords_in(project.variables, project.names_from_stored)),
         has_stored_variables=project.stored is not None,
         secret_commands=commands,
@@ -272,9 +271,9 @@ def _objects(
 def _warn_of_ignored(conversion: Conversion, kind: str, fields: Fields, is_external: bool) -> None:
     for key, cursor in fields.items():
         if is_external and key not in ("name", "external"):
-            conversion.warn(f"{cursor.where}: {key} is ignored: an external {kind} is used as it is")
+            conversion.warn(cursor, f"{key} is ignored: an external {kind} is used as it is")
         elif key == "driver_opts" and kind in ("secret", "config") and "driver" not in fields:
-            conversion.warn(f"{cursor.where}: {key} is ignored without a driver")
+            conversion.warn(cursor, f"{key} is ignored without a driver")
 
 
 def _own(objects: Iterable[_Object]) -> dict[str, Json]:
@@ -285,13 +284,13 @@ def _labels(fields: Mapping[str, Cursor], stack: str) -> dict[str, str]:
     return (fields["labels"].labels() if "labels" in fields else {}) | {NAMESPACE_LABEL: stack}
 
 
-def _network(_cursor: Cursor, name: str, stack: str, fields: Fields, note: Callable[[str], None]) -> Json:
+def _network(_cursor: Cursor, name: str, stack: str, fields: Fields, warn: Callable[[Cursor, str], None]) -> Json:
     body: Json = {"Name": name, "Driver": "overlay", "Labels": _labels(fields, stack)}
     if "driver" in fields and fields["driver"].value:
         body["Driver"] = fields["driver"].text()
     options = fields["driver_opts"].labels() if "driver_opts" in fields else {}
     if body["Driver"] in _LOCAL_DRIVERS:
-        note("bridge networks become overlay networks")
+        warn(fields["driver"], "bridge networks become overlay networks")
         body["Driver"] = "overlay"
         options = {option: value for option, value in options.items() if not option.startswith(_BRIDGE_OPTIONS)}
     if options:
@@ -360,13 +359,13 @@ def _secret(
     fields: Fields,
     data_of: Callable[[Cursor, str, Cursor], bytes],
     commands: dict[str, SecretCommand],
-    warn: Callable[[str], None],
+    warn: Callable[[Cursor, str], None],
 ) -> Json:
     """Return a secret's body. If a command gives its value, add that to `commands`."""
     command = cursor.field(COMMAND_KEY)
     sources = [source for source in _SOURCES if source in fields]
     if command is not None and sources:
-        warn(f"{command.where}: {COMMAND_KEY} is ignored; to use it, remove {sources[0]}")
+        warn(command, f"{COMMAND_KEY} is ignored; to use it, remove {sources[0]}")
     if command is None or sources:
         return _payload("secret", cursor, name, stack, fields, data_of)
     words = tuple(command.texts() if command.is_sequence else command.parsed(_split_command))
@@ -410,7 +409,7 @@ def _payload(
 
 
 def _data(
-    payload: Cursor, kind: str, source: Cursor, read: ReadFile, project: Project, warn: Callable[[str], None]
+    payload: Cursor, kind: str, source: Cursor, read: ReadFile, project: Project, warn: Callable[[Cursor, str], None]
 ) -> bytes:
     if kind == "file":
         try:
@@ -418,7 +417,7 @@ def _data(
         except NotFound as error:
             raise source.error(f"{error.message}; create it, or correct the path") from None
         if is_encrypted(lenient_text(content)):
-            warn(f"{source.where}: the file is still encrypted by SOPS; decrypt it first, unless the service does that")
+            warn(source, "the file is still encrypted by SOPS; decrypt it first, unless the service does that")
         return content
     if kind == "content":
         return source.text().encode()

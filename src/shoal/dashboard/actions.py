@@ -20,7 +20,7 @@ class Action(Struct):
     """A command with fields to fill in.
 
     `program` is the command to show: `docker`, or `shoal` for what docker lacks. `asks`: the page first shows its dry
-    run, as for all that may stop a task. `needs_consent`: it refuses harm without `--accept-losses`. `only_starts`: the
+    run, as for all that may stop a task. `needs_consent`: it refuses harm without `--accept`. `only_starts`: the
     swarm goes on after it has ended. `is_destructive`: it can't be undone.
     """
 

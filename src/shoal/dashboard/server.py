@@ -18,6 +18,7 @@ from urllib.parse import quote
 from aiohttp import web
 
 from shoal.client.connection import Client, RemoteError
+from shoal.core.effects.keys import ACCEPT_FLAG, ONLY_THESE
 from shoal.dashboard.actions import ACTIONS, COMMAND_SECONDS, LAB_ACTIONS, Action, fill
 from shoal.dashboard.details import service_details, service_tasks, volume_snapshots
 from shoal.dashboard.log_stream import LogChoice, last_lines
@@ -51,7 +52,6 @@ PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
 }
 # each open log, and each request that waits for a node, takes one
 MAX_THREADS = 64
-ACCEPT_FLAG = "--accept-losses"
 _SERVICE = "/data/services/{id:[0-9a-z]+}"
 
 
@@ -240,10 +240,12 @@ class Dashboard:
 
     async def _dry_run(self, action: Action, words: Sequence[str]) -> Json:
         """Return what a command says that it would do. With the flag, it warns of each loss instead of refusing."""
-        code, output = await self._run([*words, "--dry-run", *[ACCEPT_FLAG] * action.needs_consent])
-        lines = output.splitlines()
+        code, output = await self._run([*words, "--dry-run", *["--accept-losses"] * action.needs_consent])
+        lines = [line for line in output.splitlines() if not line.startswith(ONLY_THESE)]
+        flags = (line.removeprefix(ONLY_THESE) for line in output.splitlines() if line.startswith(ONLY_THESE))
+        keys = [word for line in flags for word in line.split() if word != ACCEPT_FLAG]
         losses = [line for line in lines if line.startswith("warning: ")] if action.needs_consent else []
-        return {"lines": lines, "losses": losses, "failed": code != 0}
+        return {"lines": lines, "losses": losses, "keys": keys, "failed": code != 0}
 
     async def _command(self, request: web.Request) -> web.Response:
         action, values, words = await self._read_action(request)
@@ -251,8 +253,8 @@ class Dashboard:
         if values.get("basis") and values["basis"] != await self._basis(values):
             raise Conflict(f"{values['service']} has changed since the question, so nothing was run: ask again")
         # the command refuses any other losses than those that the page has shown
-        if values.get("accepted") and values["accepted"] == "\n".join((await self._dry_run(action, words))["losses"]):
-            program, words = "shoal", [*words, ACCEPT_FLAG]
+        if action.needs_consent and (keys := values.get("accepted", "").split()):
+            program, words = "shoal", [*words, *(f"{ACCEPT_FLAG}={key}" for key in keys)]
         code, output = await self._run(words)
         shown = shlex.join([program, *words])
         status = HTTPStatus.OK if code == 0 else HTTPStatus.CONFLICT

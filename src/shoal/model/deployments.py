@@ -1,4 +1,4 @@
-"""What the check before a deployment finds, and the history of a stack."""
+"""The history of a stack, and what a command asks before it deploys."""
 
 from __future__ import annotations
 
@@ -170,6 +170,9 @@ class StackDeployment(DeploymentHead):
     sources: ReleaseSources | None = None
     # the lines that say what it does
     effects: tuple[str, ...] = ()
+    # the keys of the advice that it or an earlier one has shown, and what the keys of the next harm are made with
+    shown_keys: tuple[str, ...] = ()
+    key_salt: str = ""
 
 
 class LiveRelease(Spec):
@@ -187,6 +190,16 @@ class LiveRelease(Spec):
     partly_live: tuple[LiveRelease, ...] = ()
     # no deployment of the stack has become live so far
     has_never_worked: bool = False
+    # the services that it has yet to remove, since it isn't live
+    to_prune: tuple[str, ...] = ()
+    shown_keys: tuple[str, ...] = ()
+    key_salt: str = ""
+
+
+class ShownKeys(Spec):
+    """Body of `POST /shoal/stacks/{name}/deployments/{number}/shown`."""
+
+    keys: tuple[str, ...] = ()
 
 
 class ChangesByHand(Spec):
@@ -275,21 +288,7 @@ STACK_FOLDERS = RecordKind("stack-folders", StackFolders)
 VALUE_LEDGERS = RecordKind("stack-values", ValueLedger)
 
 
-class Remark(Spec):
-    """An obstacle or a warning about an object of a stack.
+def Remark(name, text, kind="service", topic="", detail="", is_advice=False):  # TEMPORARY
+    from shoal.model.stacks.effects import caution
 
-    `topic` and `detail` say which setting it is about, so that a client can name its line: `mount` with a source or a
-    volume, `port` with `NUMBER/PROTOCOL`, `label` with its key, `logging`, `mode`, or nothing for the whole object.
-    """
-
-    name: str
-    text: str
-    kind: str = "service"
-    topic: str = ""
-    detail: str = ""
-    # a warning that is only worth saying once; the others are about data that isn't where the files expect it
-    is_advice: bool = False
-
-    @property
-    def sentence(self) -> str:
-        return f"{self.kind} {self.name}: {self.text}"
+    return caution(text, name, topic, detail, kind)

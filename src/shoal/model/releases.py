@@ -6,7 +6,7 @@ from typing import Any
 
 from shoal.model.base import Spec
 from shoal.model.containers.release_sources import ReleaseSources
-from shoal.model.deployments import ChangesByHand, ProjectOrigin, Remark
+from shoal.model.deployments import ChangesByHand, ProjectOrigin
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 from shoal.model.stacks.effects import Effect, ValueOrigins
 
@@ -77,8 +77,8 @@ class ReleasePlan(Spec):
     # the pruned services that keep running until the verdict
     to_prune: tuple[str, ...] = ()
     effects: tuple[Effect, ...] = ()
-    refusals: tuple[Remark, ...] = ()
-    # for whoever has written it
+    refusals: tuple[Effect, ...] = ()
+    # only a leader of 0.9 has these beside its effects
     warnings: tuple[str, ...] = ()
 
 

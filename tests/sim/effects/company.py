@@ -18,7 +18,7 @@ PROJECT = {
             "secrets": ["key"],
             "configs": ["settings"],
             "volumes": ["uploads:/uploads"],
-            "ports": ["8080:80"],
+            "ports": ["0.0.0.0:8080:80"],
             "deploy": QUICK | {"labels": ROUTE},
         },
         "worker": {"build": ".", "environment": {"STOPS_IN": "0.1"}, "volumes": ["uploads:/uploads"], "deploy": QUICK},
@@ -54,7 +54,7 @@ class Company:
 
     def push(self, files=(), *, fails: bool = False) -> str:
         commit(self.ann, {"compose.yaml": json.dumps(self.project), **dict(files)})
-        return self.script("deploy --prune", fails=fails)
+        return self.script("deploy", fails=fails)
 
     def by_hand(self, line: str, given: str = "") -> None:
         self.team.swarm.shoal(line, given)

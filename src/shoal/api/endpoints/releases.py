@@ -14,12 +14,14 @@ from shoal.api.views.forecast import forecast_view
 from shoal.core.data.volumes.sharing import mounts_of
 from shoal.core.deployments import history
 from shoal.core.deployments.release_steps import running_steps
+from shoal.core.effects.keys import MAX_KEY_CHARACTERS, MAX_SHOWN_KEYS
 from shoal.core.losses.live import live_release
-from shoal.errors import Conflict
+from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.manager.control.node_questions import record_volumes_of_plugins
 from shoal.manager.deployments.release import Sending, number_if_written, plan_dry_run, plan_release
+from shoal.model.actions import Action
 from shoal.model.base import replace
-from shoal.model.deployments import TurnAnswer, TurnRequest
+from shoal.model.deployments import DEPLOYMENTS, ShownKeys, TurnAnswer, TurnRequest
 from shoal.model.objects import Network
 from shoal.model.releases import ReleasePlan, ReleaseRequest, WrittenRelease
 from shoal.model.specs import ServiceSpec
@@ -96,6 +98,23 @@ async def _write(request: web.Request, sending: Sending) -> int:
         return await store.update_many(plan, sending.actor)
 
 
+async def store_shown_keys(request: web.Request) -> web.Response:
+    """Remember the advice that a command has shown. Risks only appear once the release runs, so this comes last."""
+    stack, keys = request.match_info["name"], (await read_body(request, ShownKeys)).keys
+    if len(keys) > MAX_SHOWN_KEYS or any(len(key) > MAX_KEY_CHARACTERS for key in keys):
+        raise InvalidArgument(f"send at most {MAX_SHOWN_KEYS} keys of at most {MAX_KEY_CHARACTERS} characters")
+
+    def plan(view: View) -> list[Action]:
+        record = DEPLOYMENTS.get(view, f"{stack}/{request.match_info['number']}")
+        if record is None:
+            raise NotFound(f"stack {stack} has no such deployment: see `shoal stack history {stack}`")
+        return [DEPLOYMENTS.put(view, record.key, replace(record, shown_keys=keys))]
+
+    await read_view(request)
+    await require_manager(request).store.update(plan, actor_of(request))
+    return empty_response()
+
+
 def _has_other_volumes(view: View, spec: ServiceSpec) -> bool:
     stored = history.current_spec(view, spec.name)
     had = {mount.source for mount in mounts_of(stored, "volume")} if stored is not None else set()
@@ -103,6 +122,7 @@ def _has_other_volumes(view: View, spec: ServiceSpec) -> bool:
 
 
 ROUTES = (
+    Route("POST", "/shoal/stacks/{name}/deployments/{number}/shown", store_shown_keys, DEPLOY, Scope.LEADER),
     Route("GET", "/shoal/stacks/{name}/release", show_release, DEPLOY),
     Route("POST", "/shoal/stacks/{name}/release", receive_release, DEPLOY, Scope.LEADER),
     Route("POST", "/shoal/stacks/{name}/turn", take_turn, DEPLOY, Scope.LEADER),

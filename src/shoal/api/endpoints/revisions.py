@@ -30,7 +30,7 @@ from shoal.core.schedule.proposals import Proposals
 from shoal.errors import InvalidArgument
 from shoal.lib.threads import PLANNING_THREADS
 from shoal.manager.control.dry_run.forecast import forecast_rollback, forecast_services
-from shoal.manager.control.dry_run.obstacles import StackCheck, check_stack
+from shoal.manager.control.dry_run.obstacles import StackCheck, check_stack, live_services
 from shoal.manager.control.dry_run.removal import forecast_removal
 from shoal.manager.control.sightings import look_before_update
 from shoal.manager.lookup import find_service
@@ -122,7 +122,7 @@ async def preview_fit(request: web.Request) -> web.Response:
     """Return how many tasks of new or changed services would fit on the nodes, and which services would be rejected."""
     body = await read_body(request, FitRequest)
     check = await _check(request, StackCheckRequest(services=body.services, removed=body.removed))
-    refusals = {each.name: each.text for each in reversed(check.obstacles) if each.kind == "service"}
+    refusals = {each.name: each.text for each in reversed(check.obstacles) if each.object_kind == "service"}
     # unlike the check's figures, these are for the specs as they are, whose folders have no node yet
     view = (await read_view(request)).copy()
     found = await PLANNING_THREADS.run(
@@ -156,7 +156,7 @@ async def preview_stack(request: web.Request) -> web.Response:
 
 async def _check(request: web.Request, body: StackCheckRequest) -> StackCheck:
     view, manager = await read_view(request), require_manager(request)
-    await look_before_update(manager.store, manager.remote_containers, body.services)
+    await look_before_update(manager.store, manager.remote_containers, body.services, live_services(view, body))
     near_node_id = request.app[CONTEXT].node_id
     return await check_stack(view, manager.remote_containers, body, near_node_id, manager.store.clock.now_ns())
 

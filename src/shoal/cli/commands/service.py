@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from shoal.cli.dry_runs import DRY_RUN
+from shoal.cli.dry_runs import DRY_RUN, accepting
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.project_names import service_argument
 from shoal.cli.screen import share_colour
@@ -58,10 +58,10 @@ service = LazyGroup(
 
 
 @command("rm", "SERVICE [SERVICE...]", "Remove services")
-@flag("--accept-losses", text="Say yes to what other stacks lose")
+@accepting("what other stacks lose")
 @DRY_RUN
 @click.argument("names", metavar="SERVICE", nargs=-1, required=True)
-def remove(names: tuple[str, ...], accept_losses: bool | None, dry_run: bool | None) -> None:
+def remove(names: tuple[str, ...], dry_run: bool | None, **given: Any) -> None:
     """Remove services, each after those that depend on it. Errors are reported at the end."""
     from shoal.cli.deployments.effects.removal import check_removal, print_removal, remove_in_order
 
@@ -83,9 +83,9 @@ def remove(names: tuple[str, ...], accept_losses: bool | None, dry_run: bool | N
 
     ids = {"service": [service["ID"] for service in services.values()]}
     if services and dry_run:
-        print_removal(client, ids, {"service": services}, accepts_losses=bool(accept_losses))
+        print_removal(client, ids, {"service": services}, given)
     elif services:
-        check_removal(client, ids, accepts_losses=bool(accept_losses))
+        check_removal(client, ids, given)
         remove_in_order(client, services, delete)
     fail_with(errors)
 

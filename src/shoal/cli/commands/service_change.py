@@ -102,7 +102,7 @@ def update(name: str, dry_run: bool | None, **given: Any) -> None:
 
         if given["rollback"]:
             # as with docker, this way of rolling back only warns
-            print_rollback(client, name, None, accepts_losses=True)
+            print_rollback(client, name, None, {"accept_losses": True})
         else:
             print_update(client, edit(client.get(f"/services/{name}")["Spec"]))
         return

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from shoal.cli.dry_runs import DRY_RUN
+from shoal.cli.dry_runs import DRY_RUN, accepting
 from shoal.cli.grammar import command, flag
 from shoal.cli.project_names import service_argument
 from shoal.cli.services.converge import wait_until_converged
@@ -66,7 +66,7 @@ def promote(name: str, detach: bool | None, dry_run: bool | None, quiet: bool | 
 
 
 @command("rollback", "[OPTIONS] SERVICE", "Roll a service back to a previous revision")
-@flag("--accept-losses", text="Say yes to what production loses by this rollback")
+@accepting("all harmful effects")
 @flag("--detach", text="Don't wait for the service to converge", short="-d")
 @DRY_RUN
 @flag("--quiet", text="Suppress progress output", short="-q")
@@ -78,9 +78,9 @@ def rollback(name: str, detach: bool | None, quiet: bool | None, to: int | None,
 
     client = connect()
     if given["dry_run"]:
-        print_rollback(client, name, to, accepts_losses=bool(given["accept_losses"]))
+        print_rollback(client, name, to, given)
         return
-    check_rollback(client, name, to, accepts_losses=bool(given["accept_losses"]))
+    check_rollback(client, name, to, given)
     if to is None:
         found = client.change(f"/services/{name}", query={"rollback": "previous"})
     else:

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from shoal.cli.commands.service import print_services, print_tasks
-from shoal.cli.dry_runs import DRY_RUN
+from shoal.cli.dry_runs import DRY_RUN, accepting
 from shoal.cli.grammar import LazyGroup, command, flag
 from shoal.cli.project_names import stack_name
 from shoal.cli.session import Column, confirm_removal, connect, fail_with, filter_query, print_list
@@ -93,7 +93,7 @@ def list_services(name: str | None, filter: tuple[str, ...], format: str | None,
 
 
 @command("rm", "[OPTIONS] [STACK...]", "Remove stacks")
-@flag("--accept-losses", text="Say yes to what other stacks lose")
+@accepting("what other stacks lose")
 @flag("--detach", text="Do not wait for their tasks (default)", short="-d")
 @DRY_RUN
 @flag("--force", text="Don't ask before removing volumes, or a stack that isn't named", short="-f")
@@ -114,9 +114,9 @@ def remove(names: tuple[str, ...], volumes: bool | None, force: bool | None, **g
     ids = {kind: [id_of(kind, item) for item in found[kind].values()] for kind in KINDS}
     if given["dry_run"]:
         _check_dry_run(stacks, volumes)
-        print_removal(client, ids, found, accepts_losses=bool(given["accept_losses"]))
+        print_removal(client, ids, found, given)
         return
-    check_removal(client, ids, accepts_losses=bool(given["accept_losses"]))
+    check_removal(client, ids, given)
     with_variables = [name for name in names if stored_variables(name, with_values=False) is not None]
     doomed, doomed_variables = (
         _confirmed_data(client, names, with_variables, force=bool(force)) if volumes else ({}, [])

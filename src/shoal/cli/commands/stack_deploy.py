@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from shoal.cli.dry_runs import accepting
 from shoal.cli.grammar import WrongWords, command, flag, flags
 from shoal.cli.project_names import project_with_service, stack_and_rest, stack_name
 from shoal.cli.services.one_off import one_off_flags
@@ -30,21 +31,22 @@ def _files(function: Any) -> Any:
 _ALLOW_COMMANDS = flag("--allow-commands", text="Run the x-command of secrets without asking")
 _DEPLOYMENT_FLAGS = flags(
     _files,
-    flag("--accept-losses", text="Say yes to what production loses by this deployment"),
+    accepting("all harmful effects"),
     _ALLOW_COMMANDS,
     flag("--dry-run", text="Show what would change, and change nothing"),
-    flag("--prune", text="Remove services of the stack that the files do not have"),
     flag("--quiet", text="Show no progress while waiting", short="-q"),
     flag("--renew-recipes", text="Build the images of providers again, with the latest fixes"),
     flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")'),
     flag("--take-over", text="Don't wait for a deployment that is in progress, but replace it"),
 )
+_PRUNE_ALL = flag("--prune", text="Also remove services that the live release didn't have (=false: remove none)")
 _NEEDED_LOGINS = flag("--with-registry-auth", text="Send all images' logins (default: only needed ones; =false: none)")
 
 
 @command("deploy", "[OPTIONS] [STACK]", "Build and deploy this project, and undo that if it fails")
 @_DEPLOYMENT_FLAGS
 @flag("--build", text="Build all images first (default; =false: none)")
+@_PRUNE_ALL
 @flag("--timeout", "duration", "Stop waiting after this time; the deployment goes on", parse=parse_positive_duration)
 @_NEEDED_LOGINS
 @click.argument("name", metavar="STACK", required=False)
@@ -60,6 +62,7 @@ def deploy_safely(name: str | None, **given: Any) -> None:
 @_DEPLOYMENT_FLAGS
 @flag("--build", text="Build all images first, not only unnamed ones (=false: none)")
 @flag("--detach", text="Don't wait for the services to converge (default)", short="-d")
+@flag("--prune", text="Remove services of the stack that the files do not have")
 @flag("--timeout", "duration", "How long to wait for the services", parse=parse_positive_duration, default="10m")
 @flag("--wait", text="Wait until the services have converged")
 @flag("--with-registry-auth", text="Send registry credentials to the nodes")
@@ -75,10 +78,10 @@ def deploy(name: str | None, **given: Any) -> None:
 
 @command("plan", "[OPTIONS] [STACK]", "Show what `shoal deploy` would change")
 @_files
-@flag("--accept-losses", text="Plan a deployment that has this flag")
+@accepting("all harmful effects")
 @_ALLOW_COMMANDS
 @flag("--build", text="Plan for images that --build would build")
-@flag("--prune", text="Include the removal of services that the files do not have")
+@_PRUNE_ALL
 @flag("--resolve-image", "string", 'When to ask the registry for digests ("always", "changed", "never")')
 @_NEEDED_LOGINS
 @click.argument("name", metavar="STACK", required=False)

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from shoal.cli.deployments.rollback import MARKS, roll_back_stack
+from shoal.cli.dry_runs import accepting
 from shoal.cli.grammar import command, flag
 from shoal.cli.project_names import stack_name
 from shoal.cli.screen import terminal_width
@@ -59,7 +60,7 @@ def _effects_text(row: Json) -> str:
 
 
 @command("rollback", "[OPTIONS] [STACK]", "Return to the last deployment that was live")
-@flag("--accept-losses", text="Say yes to what production loses by this rollback")
+@accepting("all harmful effects")
 @flag("--detach", text="Don't wait for the services to converge", short="-d")
 @flag("--dry-run", text="Show what would change, and change nothing")
 @flag("--leave-out", "list", "Leave this service or secret as it is", many=True)

@@ -17,6 +17,7 @@ from shoal.cli.deployments.plan import Plan, make_plan
 from shoal.cli.deployments.policy import STACK_DEPLOY
 from shoal.cli.deployments.reading import Request, read_draft
 from shoal.cli.deployments.uploading import build_and_upload
+from shoal.cli.effects import print_effects
 from shoal.cli.services.one_off import one_off_request, run_one_off
 from shoal.cli.session import connect
 from shoal.cli.stacks.build_images import build_images
@@ -37,13 +38,13 @@ from shoal.model.base import replace
 from shoal.model.containers.project_files import (
     sent_files,
 )
+from shoal.model.stacks.effects import caution
 
 
 def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
     project = load_project(*project_selection(given), name=stack, stored=stored_variables(stack))
     announce_stored(project)
-    for warning in project.warnings:
-        click.echo(f"warning: {warning}", err=True)
+    print_effects(project.advice)
     builds = {build.service: build for build in image_builds(project, stack)}
     for service in services:
         if service not in builds:
@@ -67,7 +68,7 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
     options = stack_options({**given, "profile": profiles, "prune": False}, STACK_DEPLOY.building, LoginSending.NEEDED)
     # standard output is the command's, which may be a dump
     with redirect_stdout(sys.stderr):
-        consent = Consent(is_given=False, is_dry_run=True)
+        consent = Consent({}, stack, is_dry_run=True)
         request = Request(
             options, STACK_DEPLOY, stack, consent, is_stack_named=True, stored=stored, changes_services=False
         )
@@ -78,13 +79,14 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
             raise InvalidArgument(f"the files have no service {service}: check its name")
         if obstacles := plan.refusals():
             raise InvalidArgument("\n".join(["nothing was run, since the release would be refused:", *obstacles]))
+        consent.report.show(draft.as_shown(draft.current.effects))
         spec = plan.specs[name]
         plan.logins.announce()
         _provide_objects(plan, spec)
         if not draft.current.by_kind["service"]:
             # the project may be live under another name, and a dump of empty volumes would succeed
             consequence = f"its volumes may be empty, and what {service} depends on isn't running"
-            click.echo(f"warning: the stack {stack} isn't deployed, so {consequence}", err=True)
+            print_effects([caution(f"the stack {stack} isn't deployed, so {consequence}")])
     headers = plan.logins.headers(spec["Labels"][IMAGE_LABEL])
     body |= {"Spec": spec, "WithVolumes": True}
     # only a deployment may begin to write to a folder that exists
@@ -105,14 +107,14 @@ def _provide_objects(plan: Plan, spec: ReadOnlyJson) -> None:
     for files in sent_files(spec["TaskTemplate"]["ContainerSpec"].get("Labels") or {}).values():
         is_shared = not files.is_mounted and draft.current.by_kind["service"]
         if is_shared and files not in deployed_files(draft.current, files.name):
-            click.echo(f"warning: the command gets {shown(files.name)} as it is before the release", err=True)
+            print_effects([caution(f"the command gets {shown(files.name)} as it is before the release")])
     for change in needed:
         if change.has_new_data:
-            click.echo(
-                f"warning: the command gets the data that {change.kind} {change.name} has before the release, which is "
-                "what the swarm stores now and not what your file has",
-                err=True,
+            text = (
+                f"the command gets the data that {change.kind} {change.name} has before the release, which is "
+                "what the swarm stores now and not what your file has"
             )
+            print_effects([caution(text)])
 
 
 def _is_needed(change: PlannedChange, spec: ReadOnlyJson) -> bool:

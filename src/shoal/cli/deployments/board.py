@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import io
-import re
 import shutil
 import sys
-import textwrap
 import time
 from collections.abc import Iterable
 from typing import NamedTuple
 
 import click
 
-from shoal.cli.screen import GREEN, RED, YELLOW, overwriting, paint, redraws, terminal_width
+from shoal.cli.screen import GREEN, RED, YELLOW, overwriting, paint, redraws, terminal_width, wrapped_at_words
 from shoal.language.texts import fit_to_width
 from shoal.lib.safe_text import printable_line
 
@@ -68,7 +66,7 @@ class Board:
             return
         lines = []
         for row in rows:
-            first, *rest = _wrapped(printable_line(row.text), self._text_width)
+            first, *rest = wrapped_at_words(printable_line(row.text), self._text_width)
             lines.append(self._line(row, first))
             indent = " " * (self._name_width + 4)
             lines += [indent + text for text in rest]
@@ -109,19 +107,3 @@ class LastLine(io.StringIO):
         if lines := text.strip().splitlines():
             self._board.show([Row(self._name, lines[-1].strip())])
         return count
-
-
-def say(text: str) -> None:
-    """Print a sentence; on a terminal, wrap it at words."""
-    width = terminal_width()
-    text = printable_line(text)
-    if width:
-        text = "\n".join(_wrapped(text, width - 1))
-    click.echo(text)
-
-
-def _wrapped(text: str, width: int) -> list[str]:
-    """A command stays on one line, so that it can be copied."""
-    glued = re.sub("`[^`]*`", lambda command: command[0].replace(" ", "\0"), text)
-    lines = textwrap.wrap(glued, width, break_long_words=False, break_on_hyphens=False)
-    return [line.replace("\0", " ") for line in lines] or [""]

@@ -17,7 +17,7 @@ from shoal.cli.deployments.outages import despite_outages
 from shoal.cli.deployments.reading import Draft
 from shoal.cli.deployments.release import release_of
 from shoal.cli.deployments.turn import Turn
-from shoal.cli.stacks.check import StackCheckResult
+from shoal.cli.stacks.check import StackCheckResult, as_obstacles
 from shoal.cli.stacks.git.checkout import Checkout
 from shoal.cli.stacks.project_files.plan_lines import with_file_names
 from shoal.cli.stacks.sent_logins import SentLogins
@@ -36,9 +36,8 @@ from shoal.compose.wording import with_network_names
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.base import replace
-from shoal.model.deployments import Remark
 from shoal.model.releases import ReleasePlan, ReleaseRequest
-from shoal.model.stacks.effects import Effect
+from shoal.model.stacks.effects import Effect, caution
 
 
 class Plan(NamedTuple):
@@ -54,8 +53,13 @@ class Plan(NamedTuple):
 
     @property
     def effects(self) -> list[Effect]:
-        of_leader = self.answer.effects if self.draft.request.changes_services else ()
-        return [*of_leader, *self.release.checkout_effects]
+        """All that the command has to say before it writes."""
+        draft, found = self.draft, self.findings
+        of_leader = (
+            [*self.answer.effects, *map(caution, self.answer.warnings)] if draft.request.changes_services else ()
+        )
+        effects = draft.as_shown([*found.obstacles, *found.effects, *draft.current.effects, *of_leader])
+        return [*effects, *draft.checkout_effects]
 
     @property
     def written(self) -> dict[str, ReadOnlyJson]:
@@ -64,11 +68,7 @@ class Plan(NamedTuple):
 
     def refusals(self) -> list[str]:
         """Return the lines that say why nothing may be deployed."""
-        return [*self.lines(self.findings.obstacles), *self.draft.request.consent.refusals(self.effects)]
-
-    def lines(self, remarks: Iterable[Remark]) -> list[str]:
-        """Return remarks with the lines of the files that they are about."""
-        return list(dict.fromkeys(map(self.draft.desired.places.describe, remarks)))
+        return self.draft.request.consent.refusals(self.effects)
 
     def kind_of(self, path: str) -> str:
         """Say what a node creates at a path. That may be where a colleague's checkout has it, and not this one."""
@@ -114,7 +114,7 @@ def _changes_beside_services(draft: Draft, answer: ReleasePlan) -> Iterator[Plan
 
 def _service_changes(draft: Draft, answer: ReleasePlan) -> Iterator[PlannedChange]:
     forecasts = {forecast["Name"]: forecast for forecast in answer.services}
-    refused = {refusal.name for refusal in answer.refusals if refusal.kind == "service"}
+    refused = {refusal.name for refusal in answer.refusals if refusal.object_kind == "service"}
     for name, spec in draft.desired.services.items():
         if name in refused:
             yield PlannedChange(kind="service", name=name, action=REFUSED)
@@ -142,5 +142,5 @@ def _findings(draft: Draft, answer: ReleasePlan, changes: Iterable[PlannedChange
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
     findings = draft.findings.without(unchanged)
     # the refusals would repeat the obstacles, with less advice
-    obstacles = [*findings.obstacles, *draft.mount_obstacles] or answer.refusals
-    return findings._replace(obstacles=obstacles, warnings=[*findings.warnings, *draft.writable.warnings])
+    obstacles = [*findings.obstacles, *as_obstacles(draft.mount_obstacles)] or as_obstacles(answer.refusals)
+    return findings._replace(obstacles=obstacles, effects=[*findings.effects, *draft.writable.warnings])

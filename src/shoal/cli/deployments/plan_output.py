@@ -6,13 +6,12 @@ from collections import Counter
 
 import click
 
-from shoal.cli.deployments.asking import warn
-from shoal.cli.deployments.effects.output import print_summary, print_warnings
+from shoal.cli.deployments.asking import obtain_consent
 from shoal.cli.deployments.plan import Plan
 from shoal.cli.deployments.ports import opened_ports
 from shoal.cli.deployments.reading import fail_plan
 from shoal.compose.plan import CREATE, KEEP, REFUSED, REMOVE, UPDATE, PlannedChange
-from shoal.core.effects.harm import harmful
+from shoal.core.effects.wording import sentence_of
 
 _MARKS = {CREATE: "+", UPDATE: "~", KEEP: " ", REMOVE: "-", REFUSED: "!"}
 
@@ -24,16 +23,15 @@ def show_plan(plan: Plan) -> None:
     for phrase in opened_ports(plan.draft.current, plan.draft.desired):
         click.echo(f"+ publishes {phrase}")
     _print_changes(plan.changes)
-    print_summary(plan.draft.desired.name, plan.effects)
     for notice in plan.findings.notices:
         click.echo(notice)
-    warn(plan, plan.findings.warnings)
     # a service that is refused has no tasks to find room for
-    refused = {obstacle.name for obstacle in plan.findings.obstacles}
-    shortages = plan.lines(shortage for shortage in plan.findings.shortages if shortage.name not in refused)
+    consent, refused = plan.draft.request.consent, {obstacle.name for obstacle in plan.findings.obstacles}
+    shortages = [sentence_of(each) for each in plan.draft.as_shown(plan.findings.shortages) if each.name not in refused]
     if refusals := plan.refusals():
+        consent.show_refused(plan.effects)
         fail_plan([*refusals, *shortages])
-    print_warnings(harmful(plan.effects))
+    obtain_consent(consent, plan.effects)
     for line in shortages:
         click.echo(f"! {line}")
     if not shortages and any(change.kind == "service" and change.action in (CREATE, UPDATE) for change in plan.changes):
@@ -62,8 +60,6 @@ def _print_changes(changes: list[PlannedChange]) -> None:
         click.echo(f"{_MARKS[change.action]} {change.kind} {change.name} {_outcome_text(change)}")
         for line in (*change.fields, *change.effects):
             click.echo(f"      {line}")
-        for warning in change.warnings:
-            click.echo(f"! {change.name}: {warning}")
     counted = Counter("build" if change.awaits_build and change.action == KEEP else change.action for change in changes)
     undecided = f", {counted['build']} to update if the build changes anything" if counted["build"] else ""
     click.echo(

@@ -9,13 +9,14 @@ from shoal.compose.pull_policies import Building
 
 
 class DeploymentPolicy(NamedTuple):
-    """`building`: without --build."""
+    """`building`: without --build. `follows_files`: it removes the services that have left the files."""
 
     building: Building
     login_sending: LoginSending
     waits: bool
     undoes_failure: bool
+    follows_files: bool = False
 
 
-DEPLOY = DeploymentPolicy(Building.USUAL, LoginSending.NEEDED, waits=True, undoes_failure=True)
+DEPLOY = DeploymentPolicy(Building.USUAL, LoginSending.NEEDED, waits=True, undoes_failure=True, follows_files=True)
 STACK_DEPLOY = DeploymentPolicy(Building.UNNAMED, LoginSending.NONE, waits=False, undoes_failure=False)

@@ -16,16 +16,16 @@ import click
 
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.asking import ask
-from shoal.cli.deployments.board import DONE, FAILED, Board, LastLine, Row, say
+from shoal.cli.deployments.board import DONE, FAILED, Board, LastLine, Row
 from shoal.cli.deployments.early_end import undo_if_wanted
 from shoal.cli.deployments.following import follow
 from shoal.cli.deployments.plan import Plan, make_plan
 from shoal.cli.deployments.reading import Request, read_draft
-from shoal.cli.deployments.remarks import print_warnings, remarks_of_tasks
 from shoal.cli.deployments.sending import Sent, announce_ports, send
+from shoal.cli.deployments.task_warnings import new_risks, notes_of_tasks, print_warnings
 from shoal.cli.deployments.turn import Turn
 from shoal.cli.deployments.uploading import build_and_upload
-from shoal.cli.screen import terminal_width
+from shoal.cli.screen import say, terminal_width
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.files import read_project
@@ -35,7 +35,7 @@ from shoal.client.parallel import in_parallel
 from shoal.compose.builds import ImageBuild
 from shoal.errors import ShoalError
 from shoal.language.texts import ellipsis
-from shoal.lib.json_types import Json, ReadOnlyJson
+from shoal.lib.json_types import Json
 from shoal.model.status.kinds import RELEASE
 
 MIN_SUBJECT_CHARACTERS, SUBJECT_CHARACTERS = 8, 40
@@ -61,7 +61,8 @@ def deploy(request: Request, turn: Turn, node_name: str, given: Json, began_at: 
             say(f"This command has left deployment {sent.number}. {wording.goes_on(stack)}")
         raise
     with suppress(ShoalError):
-        _print_remarks(sent.plan, deployment)
+        _print_notes_and_findings(sent.plan, deployment)
+    request.consent.report.store(draft.current.client, sent.number or draft.current.live.number)
     seconds, unchecked = round(time.monotonic() - began_at), draft.current.unchecked_images
     say(wording.verdict(stack, deployment, seconds, is_new=bool(sent.number), unchecked=unchecked))
     if unchecked or not wording.is_success(deployment):
@@ -132,41 +133,22 @@ def _follow(sent: Sent, last_number: int, given: Json) -> Json:
         removed = sorted(plan.written.keys() - reported)
         deployment["Down"] |= dict.fromkeys(removed, "somebody has removed it meanwhile")
     if sent.number:
-        print_warnings(stack, deployment, plan.specs)
+        print_warnings(deployment)
     if given["quiet"] and deployment["Failure"]:
         say(deployment["Reason"])
     return deployment
 
 
-def _print_remarks(plan: Plan, deployment: Json) -> None:
-    """Print what the verdict leaves out. Risks stay in `status`, unless they may be news."""
+def _print_notes_and_findings(plan: Plan, deployment: Json) -> None:
+    """Print what the verdict leaves out."""
     current, stack = plan.draft.current, plan.draft.desired.name
     notes, found = in_parallel(
-        partial(remarks_of_tasks, current.client, stack, plan.written, deployment),
+        partial(notes_of_tasks, current.client, stack, plan.written, deployment),
         partial(findings_about, current.client, plan.specs),
     )
     for note in notes:
         say(note)
-    new = _services_with_new_risks(plan)
     told = {*deployment["Down"], (deployment["Failure"] or {}).get("Service")}
     alerts = [alert for alert in found["Alerts"] if alert["Kind"] != RELEASE and alert["Subject"] not in told]
-    risks = []
-    if not deployment["Failure"]:
-        risks = [risk for risk in found["Risks"] if new.intersection(risk["Services"])]
+    risks = [] if deployment["Failure"] else new_risks(plan.draft.request.consent.report, found)
     print_findings({"Alerts": alerts, "Risks": risks}, quiet=False)
-
-
-def _services_with_new_risks(plan: Plan) -> set[str]:
-    """Return those that are new or get a mount. A failure prints no risks, so the first success has all."""
-    current = plan.draft.current
-    deployed = {} if current.live.has_never_worked else current.by_kind["service"]
-    return {
-        name
-        for name, spec in plan.specs.items()
-        if name not in deployed or _written_paths(spec) - _written_paths(deployed[name]["Spec"])
-    }
-
-
-def _written_paths(spec: ReadOnlyJson) -> set[str]:
-    mounts = spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
-    return {mount["Target"] for mount in mounts if not mount.get("ReadOnly")}

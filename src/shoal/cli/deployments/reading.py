@@ -10,6 +10,8 @@ import click
 from shoal.cli.deployments.effects.consent import Consent, has_person, says_yes
 from shoal.cli.deployments.effects.own_checks import with_own_checks
 from shoal.cli.deployments.policy import DeploymentPolicy
+from shoal.cli.deployments.pruning import services_to_prune
+from shoal.cli.effects import is_warning, refusal_lines
 from shoal.cli.session import connect
 from shoal.cli.stacks.check import StackCheckResult, check_with_swarm
 from shoal.cli.stacks.files import load_stack
@@ -28,18 +30,17 @@ from shoal.cli.stacks.secret_commands import with_command_outputs
 from shoal.cli.stacks.state import CurrentStack
 from shoal.cli.stacks.stored_env_file import announce_stored
 from shoal.cli.stacks.validation import raise_file_errors, split_invalid
-from shoal.cli.stacks.warnings import is_new, print_warning_lines
 from shoal.compose.builds import ImageBuild
 from shoal.compose.converting.aliases import scoped_name
-from shoal.compose.converting.pre_start import dropped_steps, steps_of
+from shoal.compose.converting.pre_start import dropped_steps
 from shoal.compose.loading.project import Project
-from shoal.compose.loading.selection import is_switched_on
 from shoal.compose.problems import Problems
 from shoal.compose.pull_policies import Building
 from shoal.compose.stack import Stack, with_deployed_values
+from shoal.core.effects.keys import salt_of, salted
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.base import replace
-from shoal.model.deployments import LiveRelease, Remark
+from shoal.model.deployments import LiveRelease
 from shoal.model.stacks.effects import Effect
 from shoal.model.variables import StoredVariables
 
@@ -84,19 +85,18 @@ class Draft(NamedTuple):
     writable: WritableMounts
     uploads: Sequence[Upload]
     mounts: Mapping[str, MountContent]
-    mount_obstacles: Sequence[Remark]
+    mount_obstacles: Sequence[Effect]
     comparison: ComparisonOutcome = ComparisonOutcome(None)
 
     @property
     def checkout_effects(self) -> list[Effect]:
         """The effects that the leader can't find."""
         losses = self.comparison.losses if self.request.changes_services else ()
-        return [*dict.fromkeys(losses), *self.writable.conflicts]
+        return self.as_shown([*dict.fromkeys(losses), *self.writable.conflicts])
 
-    @property
-    def lasting_warnings(self) -> list[str]:
-        """The warnings about what the files say and the swarm's advice, which only the first deployment prints."""
-        return [*self.desired.warnings, *(remark.sentence for remark in self.findings.warnings if remark.is_advice)]
+    def as_shown(self, effects: Iterable[Effect]) -> list[Effect]:
+        """Return effects with their places in the files, and with the keys that hold for the live release."""
+        return salted(map(self.desired.places.placed, effects), self.desired.name, salt_of(self.current.live))
 
     @property
     def is_refused(self) -> bool:
@@ -114,6 +114,8 @@ def read_draft(request: Request) -> Draft:
     selection, current = request.options.selection, draft.current
     comparison = with_own_checks(comparison, selection, draft.project, draft.desired, current, current.live)
     draft = draft._replace(comparison=comparison)
+    # a build may fail for these very reasons
+    request.consent.report.show(draft.as_shown(filter(is_warning, current.effects)))
     if draft.is_refused:
         _assume_new_images(draft)
     return draft
@@ -135,21 +137,22 @@ def _adapted_to_swarm(request: Request) -> Draft:
     options, name, problems = request.options, request.stack, Problems()
     builds_named_images = options.building in (Building.USUAL, Building.EVERYTHING)
     project, desired = load_stack(name, *options.selection, problems, builds=builds_named_images, stored=request.stored)
-    shows_all_warnings = request.is_dry_run or bool(problems.messages)
-    if shows_all_warnings:
-        print_warning_lines(desired.warnings)
+    report = request.consent.report
+    shows_all_advice = request.is_dry_run or bool(problems.messages)
+    if shows_all_advice:
+        report.show(desired.advice)
     _announce_files(project, options)
     desired, invalid = split_invalid(_with_secret_values(desired, options, problems))
     wishes = read_image_wishes(project, desired, options.building, problems)
     try:
         current = CurrentStack(connect(), desired)
-        if not shows_all_warnings:
-            print_warning_lines(warning for warning in desired.warnings if is_new(warning, current.live))
+        report.earlier_keys = () if shows_all_advice else current.live.shown_keys
+        report.show(desired.advice)
         images = choose_images(current, project, desired, wishes, problems)
         builds = (*images.builds, *recipe_builds(current.client, project, renews=options.renews_recipes))
         current.built = images.local_images | {build.image for build in builds}
         current.obstacles += recipe_obstacles(project, desired, current)
-        removed = _services_to_prune(project, desired, current, options.prunes)
+        removed = services_to_prune(project, desired, current, options.prunes, request.policy)
         removed += dropped_steps(current.by_kind["service"], desired.services)
         # relative mounts become copies, or get the paths that the stack has on its nodes
         deliveries = decide_deliveries(project, desired, current, needs_consent=request.changes_services)
@@ -167,14 +170,14 @@ def _adapted_to_swarm(request: Request) -> Draft:
         raise
     findings = findings._replace(obstacles=[*invalid, *current.obstacles, *findings.obstacles])
     if invalid and not problems.messages and request.is_dry_run:
-        fail_plan(map(desired.places.describe, findings.obstacles))
+        fail_plan(refusal_lines([desired.places.placed(each) for each in findings.obstacles]))
     if invalid or problems.messages:
         raise_file_errors(problems, desired, findings.obstacles)
     uploads, mounts = [*uploads, *writable.uploads], copies | writable.contents
-    undecided, warnings = private_file_remarks(
+    undecided, advice = private_file_remarks(
         mounts, deployed_mount_names(current, current.by_kind["service"]), current.live
     )
-    findings = findings._replace(warnings=[*findings.warnings, *warnings])
+    findings = findings._replace(effects=[*findings.effects, *advice])
     obstacles = [*writable.obstacles, *undecided]
     return Draft(
         request, project, desired, current, findings, images, builds, removed, writable, uploads, mounts, obstacles
@@ -208,28 +211,6 @@ def _assume_new_images(draft: Draft) -> None:
     """Nothing is built from a refused checkout. The list of losses must still have what new images would cost."""
     rebuilt = [scoped_name(draft.desired.name, build.service) for build in draft.builds]
     draft.current.run_again = [*draft.current.run_again, *rebuilt]
-
-
-def _services_to_prune(project: Project, stack: Stack, current: CurrentStack, wanted: bool | None) -> list[str]:
-    """Return the services to remove. As with Compose, one that only lacks its profile is no orphan."""
-    prunes = is_switched_on(project.variables, "COMPOSE_REMOVE_ORPHANS") if wanted is None else wanted
-    inactive = {scoped_name(stack.name, name) for name in project.inactive_services}
-    steps = steps_of(current.by_kind["service"], {*stack.services, *inactive})
-    orphans = [name for name in current.by_kind["service"] if name not in stack.services and name not in steps]
-    removable = [name for name in orphans if name not in inactive]
-    if not prunes:
-        if removable:
-            warning = f"not in the files, but left as they are: {', '.join(removable)}; --prune removes such services"
-            click.echo(f"warning: {warning}", err=True)
-        return []
-    if orphans and not stack.services:
-        raise InvalidArgument(
-            f"the files have no active service, so --prune would remove all of {stack.name}; "
-            f"to remove the stack, use `shoal stack rm {stack.name}`"
-        )
-    for name in sorted(inactive.intersection(orphans)):
-        click.echo(f"Keeping service {name}, whose profile is inactive; `shoal service rm {name}` removes it")
-    return removable
 
 
 def fail_plan(lines: Iterable[str]) -> NoReturn:

@@ -13,7 +13,6 @@ from shoal.cli.deployments.turn import Turn
 from shoal.cli.stacks.git.checkout import Checkout, origin_of
 from shoal.cli.stacks.image_sources import sources_of
 from shoal.cli.stacks.sent_logins import SentLogins
-from shoal.cli.stacks.warnings import digest_of
 from shoal.client.author import author
 from shoal.client.parallel import in_parallel
 from shoal.compose.builds import build_sources
@@ -23,7 +22,7 @@ from shoal.core.tasks.listening import MAX_PORTS_REPORTED
 from shoal.language.golang_json import decode_body
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
-from shoal.model.base import Spec, replace
+from shoal.model.base import Spec
 from shoal.model.releases import Provenance, ReleaseRequest
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 
@@ -35,10 +34,9 @@ def release_of(
 ) -> tuple[ReleaseRequest, Mapping[str, ReadOnlyJson]]:
     """Return it with the specs of its services, whose images are resolved. A dry run has no turn."""
     stack, request, policy = draft.desired, draft.request, draft.request.policy
+    resolve, databases = request.options.resolve_image, draft.findings.databases
     specs, image_ports = in_parallel(
-        partial(
-            draft.images.specs, draft.current, stack, request.options.resolve_image, logins, quiet=request.is_dry_run
-        ),
+        partial(draft.images.specs, draft.current, stack, resolve, logins, databases, quiet=request.is_dry_run),
         partial(_image_ports, draft),
     )
     services = _typed(specs.values(), ServiceSpec)
@@ -74,14 +72,13 @@ def _typed(bodies: Iterable[ReadOnlyJson], kind: type[T]) -> tuple[T, ...]:
 
 
 def _provenance(draft: Draft, checkout: Checkout) -> Provenance:
-    sources = draft.comparison.sources
     return Provenance(
         commit=checkout.commit,
         commit_subject=checkout.subject,
         has_uncommitted_files=checkout.has_uncommitted_files,
         inputs=tuple(sorted(draft.project.inputs.given)),
         origin=origin_of(draft.project, checkout),
-        sources=sources and replace(sources, warning_digests=tuple(map(digest_of, draft.lasting_warnings))),
+        sources=draft.comparison.sources,
         values=draft.comparison.origins,
         is_news=draft.findings.has_other_files or draft.comparison.is_news,
     )

@@ -13,22 +13,22 @@ import click
 import msgspec
 
 from shoal.cli.deployments import wording
-from shoal.cli.deployments.board import Board, say
+from shoal.cli.deployments.board import Board
 from shoal.cli.deployments.effects.consent import Consent, says_yes
-from shoal.cli.deployments.effects.output import print_summary
-from shoal.cli.deployments.effects.output import print_warnings as print_harm
 from shoal.cli.deployments.following import follow
-from shoal.cli.deployments.remarks import print_warnings
+from shoal.cli.deployments.task_warnings import print_warnings
 from shoal.cli.deployments.waiting import print_left_waiting
+from shoal.cli.effects import print_effects
+from shoal.cli.screen import say
 from shoal.cli.session import connect
 from shoal.client.author import author
 from shoal.client.connection import Client
-from shoal.core.effects.harm import harmful
+from shoal.core.effects.harm import level_of
 from shoal.language.texts import age_text, ellipsis
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 from shoal.model.base import replace
-from shoal.model.stacks.effects import Effect, Kind
+from shoal.model.stacks.effects import Effect, Kind, Level, caution
 
 MARKS = {"created": "+", "updated": "~", "restored": "~", "removed": "-"}
 SUBJECT_CHARACTERS = 40
@@ -44,17 +44,17 @@ def roll_back_stack(given: Json, stack: str) -> None:
         return dict(client.post(f"/shoal/stacks/{stack}/rollback", query=query))
 
     plan = request(dryRun=True)
-    consent = Consent(is_given=bool(given["accept_losses"]), is_dry_run=bool(given["dry_run"]))
+    consent = Consent(given, stack, is_dry_run=bool(given["dry_run"]))
     click.echo(_opening_line(stack, plan, is_dry_run=bool(given["dry_run"])))
-    if consent.asks and (spared := _ask_what_to_leave_out(plan)):
+    if consent.asks and (spared := _ask_what_to_leave_out(consent, plan)):
         left_out += spared
         plan = request(dryRun=True)
     _print_plan(stack, plan)
     effects = _effects_of(plan)
-    print_summary(stack, effects)
-    # a person has answered already for what can be left out
-    unasked = [effect for effect in effects if not (consent.asks and _names_to_leave_out(effect))]
-    consent.obtain(unasked, "Roll back anyway?", "nothing was rolled back")
+    if consent.asks:
+        # a person has answered already for what can be left out
+        consent.accept(filter(_names_to_leave_out, effects))
+    consent.obtain(effects, "Roll back anyway?", "nothing was rolled back")
     if not given["dry_run"]:
         plan = request(after=plan["After"])
     is_complete = not any(step.get("Remedy") for step in plan["Services"])
@@ -92,17 +92,17 @@ def _effects_of(plan: Json) -> list[Effect]:
 
 
 def _names_to_leave_out(effect: Effect) -> tuple[str, ...]:
-    if effect.kind == Kind.OTHER_PROGRAM_ON_DATA:
+    if effect.kind == Kind.OTHER_PROGRAM_ON_DATA and level_of(effect) != Level.LINE:
         return (effect.service,)
     return effect.names if effect.kind == Kind.SECRET_CHANGES else ()
 
 
-def _ask_what_to_leave_out(plan: Json) -> list[str]:
+def _ask_what_to_leave_out(consent: Consent, plan: Json) -> list[str]:
     """Ask about each service with data, and each secret."""
     answers: dict[str, bool] = {}
-    for effect in harmful(_effects_of(plan)):
+    for effect in consent.unaccepted(_effects_of(plan)):
         if names := [name for name in _names_to_leave_out(effect) if name not in answers]:
-            print_harm([replace(effect, remedy="")], is_decided=False)
+            print_effects([replace(effect, service="", remedy="")], is_decided=False)
             for name in names:
                 answers[name] = says_yes(f"Roll back {name} too? If not, it stays as it is.")
     return [name for name, goes_back in answers.items() if not goes_back]
@@ -111,8 +111,7 @@ def _ask_what_to_leave_out(plan: Json) -> list[str]:
 def _print_plan(stack: str, plan: Json) -> None:
     for step in plan["Services"]:
         click.echo(f"{MARKS.get(step['Outcome'], ' ')} service {step['Name']} is {step['Outcome']}")
-        for warning in step.get("Warnings", ()):
-            click.echo(f"! {step['Name']}: {printable_line(warning)}")
+        print_effects(caution(warning, step["Name"]) for warning in step.get("Warnings", ()))
         for secret in step.get("RotatedSecrets", ()):
             click.echo(f"  it keeps the present data of secret {secret}")
         if step.get("Remedy"):
@@ -137,7 +136,7 @@ def _wait(client: Client, stack: str, plan: Json, given: Json, began_at: float, 
     board = Board(names, quiet=quiet or not is_recorded)
     deployment = follow(client, stack, plan["Number"], board, given["timeout"], prints_log=is_recorded)
     if is_recorded:
-        print_warnings(stack, deployment)
+        print_warnings(deployment)
     if quiet and deployment["Phase"] == "failed":
         say(deployment["Reason"])
     say(wording.rollback_verdict(stack, deployment, round(time.monotonic() - began_at), plan, left_out))

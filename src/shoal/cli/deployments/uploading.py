@@ -10,6 +10,7 @@ from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.project_files.uploads import send_files
 from shoal.client.connection import Client
 from shoal.compose.builds import ImageBuild
+from shoal.core.effects.harm import harmful
 
 
 def build_and_upload(draft: Draft, build: Callable[[Client, Sequence[ImageBuild]], None] | None = None) -> None:
@@ -17,7 +18,7 @@ def build_and_upload(draft: Draft, build: Callable[[Client, Sequence[ImageBuild]
     if not draft.is_refused and not draft.current.obstacles:
         if draft.builds and draft.request.consent.asks:
             # a build takes long, and may fail for lack of these very files
-            obtain_consent(draft.request.consent, draft.checkout_effects)
+            obtain_consent(draft.request.consent, harmful(draft.checkout_effects))
         (build or build_images)(draft.current.client, draft.builds)
     if draft.is_refused or draft.mount_obstacles:
         name_files(draft)

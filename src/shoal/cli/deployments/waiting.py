@@ -13,15 +13,18 @@ from contextlib import suppress
 import click
 
 from shoal.cli.deployments import wording
-from shoal.cli.deployments.board import Board, say
+from shoal.cli.deployments.board import Board
 from shoal.cli.deployments.following import follow, log_of
-from shoal.cli.deployments.remarks import print_warnings, remarks_of_tasks
+from shoal.cli.deployments.task_warnings import notes_of_tasks, print_warnings
+from shoal.cli.effects import print_effects
+from shoal.cli.screen import say
 from shoal.cli.services.findings import findings_about, print_findings
 from shoal.client.connection import Client
 from shoal.errors import ShoalError
 from shoal.language.texts import duration_text
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.lib.safe_text import printable_line
+from shoal.model.stacks.effects import caution
 
 DEFAULT_WAIT_NS = 600_000_000_000
 _WORKING = ("passed", "awaiting-promotion")
@@ -49,16 +52,16 @@ def wait_for_verdict(
     reports = _final_reports(deployment, specs)
     failures = _failures(deployment, reports, specs, timeout_ns)
     with suppress(ShoalError):
-        for note in remarks_of_tasks(client, stack, written, deployment):
+        for note in notes_of_tasks(client, stack, written, deployment):
             click.echo(note, err=True)
         _print_further_logs(client, stack, deployment, [reports[name] for name in failures if name in reports])
     unchanged_reports = [report for name, report in reports.items() if name not in written]
     own_reports = [report for report in deployment["Progress"] if report["Name"] in written]
-    print_warnings(stack, deployment | {"Progress": [*own_reports, *unchanged_reports]})
+    print_warnings(deployment | {"Progress": [*own_reports, *unchanged_reports]})
     passed = [name for name in written if name not in failures and reports[name].get("Update")]
     if passed and any(name in written for name in failures):
         remedy = f"`shoal stack rollback {stack}` undoes the whole deployment"
-        click.echo(f"warning: the new release stays in {', '.join(passed)}; {remedy}", err=True)
+        print_effects([caution(f"the new release stays in {', '.join(passed)}; {remedy}")])
     print_findings(findings_about(client, specs), quiet=quiet)
     if failures:
         raise ShoalError("\n".join(f"{name}: {printable_line(text)}" for name, text in failures.items()))

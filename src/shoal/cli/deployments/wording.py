@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator
 
 from shoal.cli.deployments.board import DONE, FAILED, NOTED, WORKING, Row
 from shoal.lib.json_types import Json
+from shoal.model.stacks.effects import Effect, caution
 from shoal.model.status.finding import listed
 
 MAX_ADDRESSES = 4
@@ -76,18 +77,14 @@ def is_success(deployment: Json) -> bool:
     return (deployment["Phase"] == "live" or awaits_promotion(deployment)) and not deployment["Down"]
 
 
-def warnings_of(stack: str, deployment: Json, members: Collection[str] = ()) -> list[str]:
-    """Return what the verdict leaves out. `members`: the services of the files, if the command has read any."""
-    warnings = [f"{report['Name']}: {report['Warning']}" for report in deployment["Progress"] if report.get("Warning")]
+def cautions_of(deployment: Json) -> list[Effect]:
+    """Return what the verdict leaves out."""
+    cautions = [
+        caution(report["Warning"], report["Name"]) for report in deployment["Progress"] if report.get("Warning")
+    ]
     if deployment["Phase"] == "live":
-        warnings += [f"{url} {note}" for url, note in deployment.get("SiteNotes", {}).items()]
-    if members and deployment["Phase"] == "live":
-        for site in deployment.get("Sites", ()):
-            if site["Service"] in members:
-                continue
-            name = site["Service"].removeprefix(f"{stack}_")
-            warnings.append(f"{site['Address']} is served by {name}, which isn't in the files; --prune removes it")
-    return warnings
+        cautions += [caution(f"{url} {note}") for url, note in deployment.get("SiteNotes", {}).items()]
+    return cautions
 
 
 def verdict(stack: str, deployment: Json, seconds: int, *, is_new: bool, unchecked: Collection[str] = ()) -> str:

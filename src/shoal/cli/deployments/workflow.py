@@ -19,11 +19,13 @@ from shoal.cli.deployments.plan_output import show_plan
 from shoal.cli.deployments.policy import DeploymentPolicy
 from shoal.cli.deployments.reading import Draft, Request, read_draft
 from shoal.cli.deployments.sending import announce_ports, lines_about_objects, send
+from shoal.cli.deployments.task_warnings import new_risks
 from shoal.cli.deployments.turn import Turn, turn_for
 from shoal.cli.deployments.uploading import build_and_upload, name_files
 from shoal.cli.deployments.waiting import wait_for_verdict
 from shoal.cli.deployments.wording import unchecked_text
 from shoal.cli.project_names import check_is_no_service, stack_name
+from shoal.cli.services.findings import findings_about, print_findings
 from shoal.cli.session import connect
 from shoal.cli.stacks.files import read_project
 from shoal.cli.stacks.git.checkout import Checkout, paths_of, read_checkout
@@ -77,10 +79,14 @@ def _deploy_stack(request: Request, turn: Turn, given: Json) -> None:
     for line in lines_about_objects(planned):
         click.echo(line)
     announce_ports(planned)
+    report, client = request.consent.report, draft.current.client
+    if number and not request.policy.waits:
+        print_findings({"Risks": new_risks(report, findings_about(client, planned.specs))}, quiet=False)
+    report.store(client, number or draft.current.live.number)
     if request.policy.waits and planned.specs:
         # if nothing was written, the verdict of the last deployment stands for this one
         number, unchanged = number or turn.last_number, planned.answer.unchanged
-        client, quiet = draft.current.client, bool(given["quiet"])
+        quiet = bool(given["quiet"])
         wait_for_verdict(client, request.stack, number, planned.specs, unchanged, given["timeout"], quiet=quiet)
     if draft.current.unchecked_images:
         raise ShoalError(unchecked_text(draft.current.unchecked_images))
@@ -92,7 +98,7 @@ def _checkout_of(draft: Draft) -> Checkout:
 
 def _request(given: Json, name: str | None, policy: DeploymentPolicy, *, is_dry_run: bool) -> Request:
     options, stack = stack_options(given, policy.building, policy.login_sending), stack_name(name, given)
-    consent = Consent(is_given=bool(given["accept_losses"]), is_dry_run=is_dry_run)
+    consent = Consent(given, stack, is_dry_run=is_dry_run)
     return Request(options, policy, stack, consent, is_stack_named=name is not None, is_dry_run=is_dry_run)
 
 

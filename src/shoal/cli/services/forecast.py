@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from shoal.cli.dry_runs import print_lines
+from shoal.cli.effects import print_effects
 from shoal.cli.services.sending import print_warnings
 from shoal.client.connection import Client
 from shoal.compose.wording import changes, unwritten_changes, with_network_names
@@ -35,7 +36,7 @@ def print_forecast(client: Client, forecast: Json) -> None:
     before, after = (with_network_names(forecast[key], networks) for key in ("Before", "After"))
     print_lines([*changes(before, after, hides_values=True), *unwritten_changes(before, after)])
     print_lines(list(_task_lines(forecast)) or ["No task would be affected."])
-    print_lines(f"{effect.text}." for effect in msgspec.convert(forecast.get("Effects", ()), list[Effect]))
+    print_effects(msgspec.convert(forecast.get("Effects", ()), list[Effect]))
 
 
 def _task_lines(forecast: Json) -> Iterator[str]:

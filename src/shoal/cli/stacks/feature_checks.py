@@ -15,8 +15,8 @@ from shoal.core.settings.service import AUTO_UPDATE, AUTOSCALE, BACKUP_REPOSITOR
 from shoal.core.validation.service import normalise_service
 from shoal.errors import ShoalError
 from shoal.language.golang_json import decode_body
-from shoal.model.deployments import Remark
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, obstacle
 
 # by the label that switches the feature on
 _CHECKS: dict[str, Callable[[ServiceSpec], object]] = {
@@ -28,7 +28,7 @@ _CHECKS: dict[str, Callable[[ServiceSpec], object]] = {
 }
 
 
-def feature_refusals(stack: Stack) -> Iterator[Remark]:
+def feature_refusals(stack: Stack) -> Iterator[Effect]:
     """`stack` is valid otherwise."""
     for name, body in stack.services.items():
         spec = normalise_service(decode_body(msgspec.json.encode(body), ServiceSpec))
@@ -36,4 +36,4 @@ def feature_refusals(stack: Stack) -> Iterator[Remark]:
             try:
                 check(spec)
             except ShoalError as error:
-                yield Remark(name=name, text=error.message, topic="label", detail=label)
+                yield obstacle(name=name, text=error.message, topic="label", detail=label)

@@ -11,9 +11,9 @@ from typing import Any, cast
 
 import click
 
+from shoal.cli.effects import print_effects
 from shoal.cli.stacks.git.view import followed
 from shoal.cli.stacks.stored_env_file import as_env_file
-from shoal.cli.stacks.warnings import print_warning_lines
 from shoal.cli.windows import local_path, posix_path
 from shoal.compose.loading.project import Loader, Project
 from shoal.compose.loading.selection import Disk, Selection, select_files, select_with_stored
@@ -24,6 +24,7 @@ from shoal.compose.stack import Stack, make_stack
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.user_files import read_limited
 from shoal.model.base import replace
+from shoal.model.stacks.effects import Effect
 from shoal.model.variables import StoredVariables
 
 # for checking files that aren't being deployed
@@ -114,7 +115,7 @@ def load_project(
     project = loader.load([posix_path(path) for path in chosen.files], env_files=chosen.env_files)
     return replace(
         project,
-        warnings=(*chosen.warnings, *project.warnings),
+        advice=(*chosen.advice, *project.advice),
         are_files_named=chosen.are_files_named,
         stored=stored,
         replaced_files=tuple(chosen.replaced_files),
@@ -137,21 +138,19 @@ def load_stack(
     builds: bool = False,
     stored: StoredVariables | None = None,
 ) -> tuple[Project, Stack]:
-    """Load a stack. Its warnings are printed only before an error, since an unset variable is often its cause.
+    """Load a stack. Its advice is printed only before an error, since an unset variable is often its cause.
 
     Errors go to `problems` as long as the rest of the stack can be checked. Otherwise, raises like `load_project`.
     """
-    warnings: Sequence[str] = ()
+    advice: Sequence[Effect] = ()
     try:
         project = load_project(files, env_files, profiles, name=name, problems=problems, stored=stored)
-        warnings = project.warnings
+        advice = project.advice
         project = with_recipes(project)
         stack = make_stack(project, name or _ANY_NAME, read_file, builds, problems)
     except InvalidArgument as error:
-        print_warning_lines(warnings)
+        print_effects(advice)
         raise InvalidArgument("\n".join(dict.fromkeys([*problems.messages, *error.message.split("\n")]))) from None
-    if stack.notes:
-        click.echo(f"note: {'; '.join(stack.notes)}", err=True)
     return project, stack
 
 

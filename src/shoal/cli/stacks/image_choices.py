@@ -6,11 +6,11 @@ answer depends on its `pull_policy`, on --build, and on whether the swarm or a r
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
-import click
-
+from shoal.cli.effects import print_effects
+from shoal.cli.stacks.database_images import kept_images, newer_images
 from shoal.cli.stacks.image_sources import registry_digest_of, sources_of
 from shoal.cli.stacks.resolved_specs import specs_to_send
 from shoal.cli.stacks.sent_logins import SentLogins
@@ -24,12 +24,13 @@ from shoal.compose.loading.project import Project
 from shoal.compose.problems import Problems
 from shoal.compose.pull_policies import BUILD, Building, Choice, Sources, choose_image, named_images
 from shoal.compose.stack import Stack
+from shoal.core.effects.wording import sentence_of
 from shoal.language.image_reference import has_registry
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.base import replace
 from shoal.model.containers.image_lookups import ImageSources
-from shoal.model.deployments import Remark
+from shoal.model.stacks.effects import caution, obstacle
 
 
 class ImageChoices(NamedTuple):
@@ -50,14 +51,24 @@ class ImageChoices(NamedTuple):
         return {*unbuilt, *(build.image for build in self.builds)}
 
     def specs(
-        self, current: CurrentStack, stack: Stack, resolve: str | None, logins: SentLogins, *, quiet: bool
+        self,
+        current: CurrentStack,
+        stack: Stack,
+        resolve: str | None,
+        logins: SentLogins,
+        databases: Collection[str],
+        *,
+        quiet: bool,
     ) -> dict[str, ReadOnlyJson]:
         """Like `specs_to_send`. `resolve` is that of the flag, which comes before a policy."""
         present = {name: service["Spec"] for name, service in current.by_kind["service"].items()}
         services, whens = dict[str, Json](), dict[str, str]()
+        kept = {} if resolve == "always" else kept_images(current, stack, databases, self._choice_for)
         for name, spec in stack.services.items():
-            image = spec["Labels"][IMAGE_LABEL]
-            choice = self.by_service.get(name) or self.by_image.get(image, Choice())
+            image, choice = spec["Labels"][IMAGE_LABEL], self._choice_for(spec)
+            if name in kept:
+                services[name], whens[name] = _with_image(spec, kept[name]), "never"
+                continue
             when = resolve or choice.resolve or "always"
             digest = choice.digest
             user = user_of_image(present, name, image)
@@ -65,16 +76,23 @@ class ImageChoices(NamedTuple):
                 # it takes the image that another service of the stack runs under this name
                 digest = present[user]["TaskTemplate"]["ContainerSpec"]["Image"].partition("@")[2]
             services[name], whens[name] = _pinned(spec, digest), when
+        if not resolve:
+            current.effects += newer_images(current, stack, kept, logins)
         found = specs_to_send(current, replace(stack, services=services), resolve=whens, logins=logins, quiet=quiet)
         return with_releases(with_images_of_services(found), present)
 
+    def _choice_for(self, spec: ReadOnlyJson) -> Choice:
+        return self.by_service.get(spec["Name"]) or self.by_image.get(spec["Labels"][IMAGE_LABEL], Choice())
+
 
 def _pinned(spec: Json, digest: str) -> Json:
+    image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
+    return spec if not digest or "@" in image else _with_image(spec, f"{image}@{digest}")
+
+
+def _with_image(spec: Json, image: str) -> Json:
     template = spec["TaskTemplate"]
-    container = template["ContainerSpec"]
-    if not digest or "@" in container["Image"]:
-        return spec
-    container = {**container, "Image": f"{container['Image']}@{digest}"}
+    container = {**template["ContainerSpec"], "Image": image}
     return {**spec, "TaskTemplate": {**template, "ContainerSpec": container}}
 
 
@@ -123,7 +141,7 @@ def _open_questions(current: CurrentStack, project: Project, stack: Stack, wishe
 def choose_images(
     current: CurrentStack, project: Project, stack: Stack, wishes: ImageWishes, problems: Problems
 ) -> ImageChoices:
-    """Print the warnings; errors go to `problems`."""
+    """Errors go to `problems`."""
     builds, questions = wishes.builds, _open_questions(current, project, stack, wishes)
     asked = [question for question in questions.values() if question.policy != BUILD]
     running = (_running_image(question.deployed) for question in asked if question.deployed is not None)
@@ -145,11 +163,11 @@ def choose_images(
         if image in built and not choice.builds:
             continue
         by_service[scoped_name(stack.name, service)] = by_image[image] = choice
-        remark = Remark(name=scoped_name(stack.name, service), topic="image", text=choice.refusal or choice.warning)
+        name = scoped_name(stack.name, service)
         if choice.refusal:
-            problems.add(stack.places.describe(remark))
+            problems.add(sentence_of(stack.places.placed(obstacle(name, choice.refusal, "image"))))
         elif choice.warning:
-            click.echo(f"warning: {stack.places.describe(remark)}", err=True)
+            current.effects.append(caution(choice.warning, name, "image"))
     return ImageChoices(builds, by_service, by_image)
 
 
@@ -160,7 +178,7 @@ def warn_of_replaced_images(client: Client, project: Project, builds: Iterable[I
             continue
         sources = _sources(client, build.image, sources_of(client, [build.image])[build.image], runs_published=False)
         if warning := choose_image(build.image, "", Building.EVERYTHING, sources).warning:
-            click.echo(f"warning: service {build.service}: {warning}", err=True)
+            print_effects([caution(f"service {build.service}: {warning}")])
 
 
 def _sources(client: Client, image: str, found: ImageSources, *, runs_published: bool) -> Sources:

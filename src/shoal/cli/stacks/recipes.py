@@ -19,7 +19,7 @@ from shoal.compose.stack import Stack
 from shoal.core.settings.service import QUORUM
 from shoal.language.stack_labels import RECIPE_LABEL, RECIPE_MEMBER
 from shoal.lib.json_types import ReadOnlyJson
-from shoal.model.deployments import Remark
+from shoal.model.stacks.effects import Effect, obstacle
 from shoal.recipes import postgres
 
 
@@ -45,7 +45,7 @@ def _is_in_swarm(client: Client, image: str) -> bool:
     return found.built or found.loaded or bool(found.pulled_digest)
 
 
-def recipe_obstacles(project: Project, stack: Stack, current: CurrentStack) -> Iterator[Remark]:
+def recipe_obstacles(project: Project, stack: Stack, current: CurrentStack) -> Iterator[Effect]:
     for name, spec in stack.services.items():
         present = current.by_kind["service"].get(name, {}).get("Spec", {})
         if role_of(present) == RECIPE_MEMBER:
@@ -55,7 +55,7 @@ def recipe_obstacles(project: Project, stack: Stack, current: CurrentStack) -> I
         else:
             continue
         if text:
-            yield Remark(kind="service", name=name, text=text)
+            yield obstacle(object_kind="service", name=name, text=text)
 
 
 def _obstacle_to_change(client: Client, present: ReadOnlyJson, desired: ReadOnlyJson) -> str:

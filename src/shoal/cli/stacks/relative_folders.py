@@ -13,6 +13,7 @@ from pathlib import Path
 
 import click
 
+from shoal.cli.effects import print_effects
 from shoal.cli.windows import local_path
 from shoal.client.connection import Client
 from shoal.compose.converting.folders import bind_mounts
@@ -23,6 +24,7 @@ from shoal.core.settings.service import SHARED_DATA
 from shoal.language.host_paths import is_data_folder, is_within
 from shoal.lib.json_types import Json
 from shoal.model.base import replace
+from shoal.model.stacks.effects import caution
 
 
 def find_folders(client: Client, stack: Stack, names: Mapping[str, str]) -> Json:
@@ -62,11 +64,11 @@ def with_stack_folders(client: Client, project: Project, stack: Stack, deliverie
     paths = {own: found[name]["Path"] for own, name in names.items()}
     for own, name in names.items():
         if found[name].get("IsSeparated"):
-            click.echo(
-                f"warning: {own} has the data of another stack, so ./{name} of this stack is {paths[own]}; "
-                "to use that data instead, write its absolute path",
-                err=True,
+            text = (
+                f"{own} has the data of another stack, so ./{name} of this stack is {paths[own]}; "
+                "to use that data instead, write its absolute path"
             )
+            print_effects([caution(text)])
         elif paths[own] != own:
             as_written = name if name.startswith("~") else f"./{name}"
             click.echo(f"Folder {as_written} stays at {paths[own]}")

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
-import click
-
 from shoal.cli.services.progress import has_unfinished_run, is_job, may_stop_restarting
 from shoal.cli.services.sending import ResolvedImage, warn_of_missing_digest, with_platforms
 from shoal.cli.services.spec import familiar_image
@@ -22,6 +20,7 @@ from shoal.compose.stack import Stack
 from shoal.language.image_reference import has_registry
 from shoal.language.stack_labels import IMAGE_LABEL
 from shoal.lib.json_types import ReadOnlyJson
+from shoal.model.stacks.effects import caution
 
 
 def specs_to_send(
@@ -80,7 +79,7 @@ def _resolved_or_live(current: CurrentStack, image: str, found: ResolvedImage, *
     if "@" not in image and image not in current.built and (is_known or _was_pulled(current, image)):
         current.unchecked_images.add(image)
     if not quiet and is_known:
-        click.echo(f"warning: image {image} stays as it is, even if a newer one was pushed: {found.error}", err=True)
+        current.effects.append(caution(f"image {image} stays as it is, even if a newer one was pushed: {found.error}"))
     elif not quiet:
         warn_of_missing_digest(found)
     return ResolvedImage(min(live)) if is_known else found

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import cached_property, partial
 
-import click
 import msgspec
 
 from shoal.cli.session import filter_query
@@ -18,8 +17,8 @@ from shoal.core.networks.kinds import PREDEFINED
 from shoal.core.validation.payload import template_driver_refusal
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
-from shoal.lib.safe_text import printable_line
-from shoal.model.deployments import LiveRelease, Remark
+from shoal.model.deployments import LiveRelease
+from shoal.model.stacks.effects import Effect, caution, obstacle
 
 
 class CurrentStack:
@@ -34,6 +33,7 @@ class CurrentStack:
         live: what its live release was made of.
         run_again: the completed migrations whose databases have other data now.
         obstacles: external objects that don't exist, names of networks that are taken, and changed template drivers.
+        effects: the lines and the advice that have come up while the command has read the stack.
     """
 
     def __init__(self, client: Client, stack: Stack) -> None:
@@ -45,7 +45,8 @@ class CurrentStack:
         # the tags that their registries haven't answered for
         self.unchecked_images: set[str] = set()
         self.run_again: Collection[str] = ()
-        self.obstacles: list[Remark] = []
+        self.obstacles: list[Effect] = []
+        self.effects: list[Effect] = []
         kinds = [kind for kind in KINDS if kind != "network"]
         networks, self.live, named_secrets, named_configs, *found = in_parallel(
             partial(client.get, "/networks"),
@@ -89,7 +90,7 @@ class CurrentStack:
                 self._note_obstacle(kind, name, refusal)
 
     def _note_obstacle(self, kind: str, name: str, text: str) -> None:
-        self.obstacles.append(Remark(kind=kind, name=name, text=text))
+        self.obstacles.append(obstacle(object_kind=kind, name=name, text=text))
 
     def _require_network(self, name: str, networks: list[Json]) -> None:
         network = next((each for each in networks if name in (each["Name"], each["Id"])), None)
@@ -131,7 +132,7 @@ class CurrentStack:
         found = self.client.post(f"/shoal/stacks/{self._name}/mounts", {"Mounts": questions})
         for node in sorted(set(found["Unanswered"]) - self._silent_nodes):
             unknown = "so it is unknown whether its services have changed files of this project"
-            click.echo(f"warning: node {printable_line(node)} hasn't answered, {unknown}", err=True)
+            self.effects.append(caution(f"node {node} hasn't answered, {unknown}"))
             self._silent_nodes.add(node)
         self._about_files = found
         return list(found["Mounts"])

@@ -16,6 +16,7 @@ from shoal.compose.places import FIELDS, detail_of
 from shoal.compose.problems import Problems
 from shoal.compose.stack import Stack
 from shoal.core.containers.names import MAX_SERVICE_NAME, validate_dns_name
+from shoal.core.effects.wording import sentence_of
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
 from shoal.core.networks.validate import prepare_network
 from shoal.core.tasks.container_config import check_placeholders
@@ -28,8 +29,8 @@ from shoal.lib.json_types import Json
 from shoal.manager.control.runnable import check_runnable
 from shoal.model.base import replace
 from shoal.model.containers.standalone import HOST
-from shoal.model.deployments import Remark
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
+from shoal.model.stacks.effects import Effect, obstacle
 from shoal.store.events import EventRing
 from shoal.store.tables import Tables
 from shoal.store.view import View
@@ -49,23 +50,23 @@ _NAME_REMEDY = (
 )
 
 
-def split_invalid(stack: Stack) -> tuple[Stack, list[Remark]]:
+def split_invalid(stack: Stack) -> tuple[Stack, list[Effect]]:
     """Return a stack without what any swarm would refuse, so that the rest can be checked; and the refusals."""
-    remarks: list[Remark] = []
+    refusals: list[Effect] = []
     services = {}
     for name, spec in stack.services.items():
-        if _has_valid_name(name, remarks):
-            services[name] = _valid_part(spec, remarks)
-    networks = _valid("network", stack.networks, lambda body: prepare_network(decode_body(body, NetworkSpec)), remarks)
-    _valid("secret", stack.secrets, lambda body: validate_secret(decode_body(body, SecretSpec)), remarks)
-    _valid("config", stack.configs, lambda body: validate_config(decode_body(body, ConfigSpec)), remarks)
-    return replace(stack, services=services, networks=networks), remarks
+        if _has_valid_name(name, refusals):
+            services[name] = _valid_part(spec, refusals)
+    networks = _valid("network", stack.networks, lambda body: prepare_network(decode_body(body, NetworkSpec)), refusals)
+    _valid("secret", stack.secrets, lambda body: validate_secret(decode_body(body, SecretSpec)), refusals)
+    _valid("config", stack.configs, lambda body: validate_config(decode_body(body, ConfigSpec)), refusals)
+    return replace(stack, services=services, networks=networks), refusals
 
 
 def _valid(
-    kind: str, bodies: dict[str, Json], check: Callable[[bytes], object], remarks: list[Remark]
+    kind: str, bodies: dict[str, Json], check: Callable[[bytes], object], refusals: list[Effect]
 ) -> dict[str, Json]:
-    """Return the objects that pass a check, and add to `remarks` why the others don't."""
+    """Return the objects that pass a check, and add to `refusals` why the others don't."""
     valid = {}
     for name, body in bodies.items():
         try:
@@ -73,15 +74,15 @@ def _valid(
             valid[name] = body
         except ShoalError as error:
             remedy = f"; {_NETWORK_REMEDY}" if kind == "network" and not _has_valid_name(name, []) else ""
-            remarks.append(Remark(kind=kind, name=name, text=error.message + remedy))
+            refusals.append(obstacle(object_kind=kind, name=name, text=error.message + remedy))
     return valid
 
 
-def _has_valid_name(name: str, remarks: list[Remark]) -> bool:
+def _has_valid_name(name: str, refusals: list[Effect]) -> bool:
     try:
         validate_dns_name(name)
     except ShoalError:
-        remarks.append(Remark(name=name, text=f'"{name}" is not a valid name; {_NAME_REMEDY}'))
+        refusals.append(obstacle(name=name, text=f'"{name}" is not a valid name; {_NAME_REMEDY}'))
         return False
     return True
 
@@ -122,12 +123,12 @@ def _without_swarm(spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, task_template=template)
 
 
-def _valid_part(spec: Json, remarks: list[Remark]) -> Json:
+def _valid_part(spec: Json, refusals: list[Effect]) -> Json:
     """Return a spec without its invalid settings. These are found by adding one setting after the other."""
     if not _refusal(spec):
         return spec
     part: Json = {"Name": spec["Name"], "Labels": {}, "TaskTemplate": {"ContainerSpec": {"Image": "unknown"}}}
-    count = len(remarks)
+    count = len(refusals)
     for topic, (path, _) in FIELDS.items():
         value: Any = spec
         for key in path:
@@ -143,10 +144,10 @@ def _valid_part(spec: Json, remarks: list[Remark]) -> Json:
                 continue
             if topic in _REMEDIES and ": use " not in text:
                 text += f"; {_REMEDIES[topic]}"
-            remarks.append(Remark(name=spec["Name"], text=text, topic=topic, detail=detail))
-    if len(remarks) == count:
+            refusals.append(obstacle(name=spec["Name"], text=text, topic=topic, detail=detail))
+    if len(refusals) == count:
         # no single setting is to blame
-        remarks.append(Remark(name=spec["Name"], text=_refusal(spec)))
+        refusals.append(obstacle(name=spec["Name"], text=_refusal(spec)))
     return part
 
 
@@ -177,9 +178,9 @@ def _with(spec: Json, path: tuple[str, ...], value: Any) -> Json:
     return changed
 
 
-def raise_file_errors(problems: Problems, stack: Stack, obstacles: Iterable[Remark]) -> None:
+def raise_file_errors(problems: Problems, stack: Stack, obstacles: Iterable[Effect]) -> None:
     """Raise InvalidArgument with the errors in the files and these obstacles, if there are any."""
-    for obstacle in obstacles:
-        if not problems.is_unknown(stack.places.where(obstacle)):
-            problems.add(stack.places.describe(obstacle))
+    for placed in map(stack.places.placed, obstacles):
+        if not problems.is_unknown(placed.place.text):
+            problems.add(sentence_of(placed))
     problems.raise_any()

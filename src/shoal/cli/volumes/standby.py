@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from shoal.cli.deployments.effects.consent import Consent
-from shoal.cli.deployments.effects.output import print_warnings
+from shoal.cli.dry_runs import accepting
 from shoal.cli.grammar import command, flag
 from shoal.cli.node_lookup import resolve
 from shoal.cli.session import connect, fail_with
@@ -24,11 +24,11 @@ NOT_FAILED_OVER = "nothing was failed over"
 
 
 @command("failover", "[OPTIONS] NODE", "Restore all data of a lost node from its standby copies")
-@flag("--accept-losses", text="Say yes to the loss of the writes that the copies lack")
+@accepting("the loss of the writes that the copies lack")
 @flag("--detach", text="Don't wait for the end", short="-d")
 @flag("--dry-run", text="Only show what would be restored and lost")
 @click.argument("name", metavar="NODE")
-def failover(name: str, accept_losses: bool | None, detach: bool | None, dry_run: bool | None) -> None:
+def failover(name: str, detach: bool | None, dry_run: bool | None, **given: object) -> None:
     """Fail a node over. The swarm goes on with it if this command is interrupted."""
     client = connect()
     path = f"/shoal/nodes/{resolve(client, name)}/failover"
@@ -37,10 +37,10 @@ def failover(name: str, accept_losses: bool | None, detach: bool | None, dry_run
     for each in planned["Failovers"]:
         _print_plan(each)
     if dry_run or not effects:
-        print_warnings(effects, is_decided=False)
+        Consent({"accept_losses": True}, is_dry_run=True).obtain(effects, "", NOT_FAILED_OVER)
         fail_with(_left_behind(planned))
         return
-    Consent(is_given=bool(accept_losses)).obtain(effects, f"Fail {name} over?", NOT_FAILED_OVER)
+    Consent(given).obtain(effects, f"Fail {name} over?", NOT_FAILED_OVER)
     begun, errors = client.post(path), []
     for each in (each for each in begun["Failovers"] if each["MoveID"] and not detach):
         try:

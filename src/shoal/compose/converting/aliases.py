@@ -62,7 +62,7 @@ def add_aliases(
 def _add_link(conversion: Conversion, link: Cursor, own: Json, specs: Mapping[str, Json]) -> None:
     service, _, alias = link.text().partition(":")
     if service not in specs:
-        conversion.warn(f"{link.where}: the link is ignored: there is no active service {service}")
+        conversion.warn(link, f"the link is ignored: there is no active service {service}")
     elif alias:
         _add(specs[service], alias, {network["Target"] for network in own["TaskTemplate"].get("Networks", ())})
 

@@ -9,6 +9,7 @@ from shoal.compose.places import Places
 from shoal.compose.problems import Problems
 from shoal.language.port_addresses import PortKey
 from shoal.lib.json_types import Json
+from shoal.model.stacks.effects import Effect
 
 Fields = Mapping[str, Cursor]
 
@@ -24,11 +25,11 @@ class Conversion:
         written_paths: the sources of bind mounts that are writable in so many words.
     """
 
-    def __init__(self, stack: str, problems: Problems, warnings: Iterable[str], *, builds: bool) -> None:
+    def __init__(self, stack: str, problems: Problems, advice: Iterable[Effect], *, builds: bool) -> None:
         self.stack = stack
         self.builds = builds
         self.problems = problems
-        self.warnings = dict.fromkeys(warnings)
+        self.advice = list(advice)
         self.places = Places()
         self.services: dict[str, str] = {}
         self.networks: dict[str, str] = {}
@@ -37,17 +38,11 @@ class Conversion:
         self.networks_used: set[str] = set()
         self.folders: set[str] = set()
         self.written_paths: set[str] = set()
-        self.notes: dict[str, None] = {}
         # the names, as in the file, of the services that are steps of `pre_start`
         self.steps: set[str] = set()
         self.may_finish: list[str] = []
         self.port_count = 0
         self.ports_meant_public: set[tuple[str, PortKey]] = set()
 
-    def note(self, text: str) -> None:
-        """Add a remark that needs no edit. All share one line, so it names no place."""
-        self.notes[text] = None
-
-    def warn(self, text: str) -> None:
-        """Add a warning unless it is there already."""
-        self.warnings[text] = None
+    def warn(self, cursor: Cursor, text: str) -> None:
+        self.advice.append(cursor.advice(text))

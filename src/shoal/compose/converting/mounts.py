@@ -60,15 +60,15 @@ def _may_create(cursor: Cursor) -> bool:
     return choice is None or choice.boolean()
 
 
-def _add(found: dict[str, Json], mount: Json, cursor: Cursor, warn: Callable[[str], None]) -> None:
+def _add(found: dict[str, Json], mount: Json, cursor: Cursor, warn: Callable[[Cursor, str], None]) -> None:
     target = mount_point(mount["Target"])
     earlier = found.get(target)
     if earlier is not None and earlier != mount:
-        warn(f"{cursor.where}: replaces the earlier mount of {earlier.get('Source') or earlier['Type']} at {target}")
+        warn(cursor, f"replaces the earlier mount of {earlier.get('Source') or earlier['Type']} at {target}")
     found[target] = mount
 
 
-def _short(cursor: Cursor, warn: Callable[[str], None]) -> Json:
+def _short(cursor: Cursor, warn: Callable[[Cursor, str], None]) -> Json:
     text = cursor.text()
     parts = split_mount(text)
     if not 1 <= len(parts) <= 3 or not all(parts):
@@ -88,7 +88,7 @@ def _short(cursor: Cursor, warn: Callable[[str], None]) -> Json:
         elif word in PROPAGATIONS:
             mount["BindOptions"] = {"Propagation": word}
         elif word not in _WITHOUT_EFFECT:
-            warn(f'{cursor.where}: the unknown option "{word}" is ignored')
+            warn(cursor, f'the unknown option "{word}" is ignored')
     if not is_path:
         mount.pop("BindOptions", None)
     return mount
@@ -98,7 +98,7 @@ def _unset_variable(text: str) -> str:
     return "; is a variable empty?" if not text or text.startswith(":") else ""
 
 
-def _long(cursor: Cursor, warn: Callable[[str], None]) -> Json:
+def _long(cursor: Cursor, warn: Callable[[Cursor, str], None]) -> Json:
     fields = {key: each for key, each in cursor.fields(_LONG_KEYS).items() if each.value is not None}
     kind = fields["type"].text() if "type" in fields else "volume"
     if kind not in {"bind", "volume", "tmpfs", "npipe", "cluster"}:
@@ -114,11 +114,11 @@ def _long(cursor: Cursor, warn: Callable[[str], None]) -> Json:
         if key in fields and key == kind:
             mount[f"{key.capitalize()}Options"] = read(fields[key], warn)
         elif key in fields:
-            warn(f"{fields[key].where}: {key} is ignored for a mount of type {kind}")
+            warn(fields[key], f"{key} is ignored for a mount of type {kind}")
     return mount
 
 
-def _bind_options(cursor: Cursor, warn: Callable[[str], None]) -> Json:
+def _bind_options(cursor: Cursor, warn: Callable[[Cursor, str], None]) -> Json:
     bind = cursor.fields(frozenset({"propagation", "create_host_path", "selinux", "recursive"}))
     options: Json = {}
     if "propagation" in bind:
@@ -131,11 +131,11 @@ def _bind_options(cursor: Cursor, warn: Callable[[str], None]) -> Json:
             raise bind["recursive"].error(f"must be one of {', '.join(RECURSIVE)}, not {recursive}")
         options |= RECURSIVE[recursive]
     if "selinux" in bind:
-        warn(f"{bind['selinux'].where}: selinux is ignored")
+        warn(bind["selinux"], "selinux is ignored")
     return options
 
 
-def _volume_options(cursor: Cursor, warn: Callable[[str], None]) -> Json:
+def _volume_options(cursor: Cursor, warn: Callable[[Cursor, str], None]) -> Json:
     volume = cursor.fields(frozenset({"nocopy", "subpath", "labels"}))
     options: Json = {}
     if "nocopy" in volume and volume["nocopy"].boolean():
@@ -143,11 +143,11 @@ def _volume_options(cursor: Cursor, warn: Callable[[str], None]) -> Json:
     if "subpath" in volume:
         options["Subpath"] = volume["subpath"].text()
     if "labels" in volume:
-        warn(f"{volume['labels'].where}: labels are ignored here; set them in the volumes section")
+        warn(volume["labels"], "labels are ignored here; set them in the volumes section")
     return options
 
 
-def _tmpfs_options(cursor: Cursor, _warn: Callable[[str], None]) -> Json:
+def _tmpfs_options(cursor: Cursor, _warn: Callable[[Cursor, str], None]) -> Json:
     tmpfs = cursor.fields(frozenset({"size", "mode"}))
     options: Json = {}
     if "size" in tmpfs:
@@ -177,7 +177,7 @@ def _resolved(cursor: Cursor, mount: Json, volumes: Volumes) -> Json:
     return mount
 
 
-def _tmpfs(cursor: Cursor, warn: Callable[[str], None]) -> Json:
+def _tmpfs(cursor: Cursor, warn: Callable[[Cursor, str], None]) -> Json:
     """Parse `/path[:size=64m,mode=1777]`."""
     target, _, words = cursor.text().partition(":")
     mount: Json = {"Type": "tmpfs", "Target": target}
@@ -195,7 +195,7 @@ def _tmpfs(cursor: Cursor, warn: Callable[[str], None]) -> Json:
             elif key in _TMPFS_OPTIONS:
                 others.append([key, value] if value else [key])
             elif word not in _TMPFS_DEFAULTS:
-                warn(f'{cursor.where}: the unknown option "{word}" is ignored')
+                warn(cursor, f'the unknown option "{word}" is ignored')
         except ValueError as error:
             raise cursor.error(f"{word}: {error}") from None
     if others:

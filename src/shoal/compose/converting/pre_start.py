@@ -133,8 +133,9 @@ def finish_step(conversion: Conversion, step: PreStartStep, specs: Mapping[str, 
             )
         elif mount["Type"] != "tmpfs" and not mount.get("ReadOnly") and _may_span_nodes(service):
             conversion.warn(
-                f"{step.cursor.where}: the step runs once, on one node; tasks on other nodes see what it writes to "
-                f"{mount['Target']} only if that is shared storage"
+                step.cursor,
+                f"the step runs once, on one node; tasks on other nodes see what it writes to "
+                f"{mount['Target']} only if that is shared storage",
             )
 
 
@@ -145,8 +146,9 @@ def _warn_of_variables_without_value(conversion: Conversion, step: PreStartStep)
     for name, value in environment.pairs().items():
         if value is None:
             conversion.warn(
-                f"{environment.where}: {name} has no value, which unsets it in a step, as with Compose; "
-                f"write {name}=${{{name}}} for that of the environment or .env"
+                environment,
+                f"{name} has no value, which unsets it in a step, as with Compose; "
+                f"write {name}=${{{name}}} for that of the environment or .env",
             )
 
 

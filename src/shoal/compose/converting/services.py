@@ -111,9 +111,10 @@ def _with_traefik_labels(labels: dict[str, str], of_container: Mapping[str, str]
 def _image(conversion: Conversion, key: str, cursor: Cursor, fields: Fields) -> str:
     policy = pull_policy(fields["pull_policy"]) if "pull_policy" in fields else ""
     if "build" in fields and "image" in fields and not conversion.builds and not policy:
-        conversion.note(
+        conversion.warn(
+            fields["build"],
             "services with an image are only built with --build; without it, they get what that tag means now, "
-            "even if another stack has built it"
+            "even if another stack has built it",
         )
     if "image" in fields and fields["image"].value:
         return fields["image"].text()
@@ -138,7 +139,7 @@ def _ports(conversion: Conversion, spec: Json, fields: Fields) -> None:
     is_in_mesh = any(port["PublishMode"] == "ingress" for port in published["EndpointSpec"].get("Ports", ()))
     if is_in_mesh and targets in (["host"], ["none"]):
         reason = "its program listens on the node's own ports" if targets == ["host"] else "it has no network"
-        conversion.warn(f"{fields['ports'].where}: ports are ignored: {reason}")
+        conversion.warn(fields["ports"], f"ports are ignored: {reason}")
         return
     for part in ("Labels", "EndpointSpec"):
         spec[part] |= published[part]
@@ -236,9 +237,9 @@ def _add_privilege_labels(conversion: Conversion, spec: Json, fields: Fields) ->
         elif mode.startswith(("service:", "container:")):
             raise fields[key].error("tasks can't share a namespace; remove it, or run both programs in one service")
         elif mode != "private":
-            conversion.warn(f"{fields[key].where}: {key} is ignored: use private or host")
+            conversion.warn(fields[key], f"{key} is ignored: use private or host")
     if "shm_size" in fields and "shoal.ipc-mode" in spec["Labels"]:
-        conversion.warn(f"{fields['shm_size'].where}: shm_size is ignored: with ipc: host, /dev/shm is the node's")
+        conversion.warn(fields["shm_size"], "shm_size is ignored: with ipc: host, /dev/shm is the node's")
     elif "shm_size" in fields:
         add("shoal.shm-size", fields["shm_size"].text(), fields["shm_size"])
 
@@ -322,7 +323,7 @@ def _privileges(conversion: Conversion, container: Json, cursor: Cursor) -> None
                 f"a profile of your own isn't available for services: remove it, or write {key}=unconfined"
             )
         else:
-            conversion.warn(f"{each.where}: {each.text()} is ignored: services don't support it")
+            conversion.warn(each, f"{each.text()} is ignored: services don't support it")
 
 
 def _references(conversion: Conversion, kind: str, cursor: Cursor) -> list[Json]:
@@ -380,9 +381,7 @@ def _networks(conversion: Conversion, name: str, fields: Mapping[str, Cursor]) -
         conversion.networks_used.add(key)
         options = cursor.fields(_NETWORK_KEYS)
         for unusable in sorted(set(options) - {"aliases", "driver_opts"}):
-            conversion.warn(
-                f"{options[unusable].where}: {unusable} is ignored: tasks get their addresses from the swarm"
-            )
+            conversion.warn(options[unusable], f"{unusable} is ignored: tasks get their addresses from the swarm")
         target = conversion.networks.get(key, f"{conversion.stack}_{key}")
         network: Json = {"Target": target}
         if target not in PREDEFINED_NETWORKS:

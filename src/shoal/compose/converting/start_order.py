@@ -54,14 +54,14 @@ def _needs(conversion: Conversion, fields: Fields) -> Iterator[tuple[str, _Need]
                 raise options["condition"].error(f"must be one of {', '.join(_CONDITIONS)}")
             if "restart" in options and options["restart"].boolean():
                 conversion.warn(
-                    f"{options['restart'].where}: restart is ignored: an update of {name} restarts no other service"
+                    options["restart"], f"restart is ignored: an update of {name} restarts no other service"
                 )
             if name in conversion.services:
                 yield name, _Need(_CONDITIONS[condition], each)
             elif "required" not in options or options["required"].boolean():
                 # `docker stack deploy` accepts any name, but no condition
                 if _CONDITIONS[condition] == STARTED:
-                    conversion.warn(f"{each.where}: {name} is not an active service of this stack, so it isn't awaited")
+                    conversion.warn(each, f"{name} is not an active service of this stack, so it isn't awaited")
                 else:
                     remedy = "define it, or remove the dependency"
                     conversion.problems.add(f"{each.where}: undefined service {name}: {remedy}")
@@ -72,8 +72,9 @@ def _suggest_health_condition(conversion: Conversion, spec: Json, other: Json, n
     test = other["TaskTemplate"]["ContainerSpec"].get("Healthcheck", {}).get("Test") or ["NONE"]
     if runs_once and need.condition == STARTED and test[0] != "NONE":
         conversion.warn(
-            f"{need.cursor.where}: this waits only a limited time for the health check, and then starts anyway; "
-            "if it needs a healthy service, write condition: service_healthy"
+            need.cursor,
+            "this waits only a limited time for the health check, and then starts anyway; "
+            "if it needs a healthy service, write condition: service_healthy",
         )
 
 
@@ -87,8 +88,8 @@ def _run_once(conversion: Conversion, fields: Fields, spec: Json) -> None:
         return
     policy = spec["TaskTemplate"].setdefault("RestartPolicy", {})
     if policy.get("Condition") == "any":
-        where = (fields.get("restart") or fields["deploy"]).where
-        conversion.warn(f"{where}: another service waits for this one to complete, so it is restarted only on failure")
+        cursor = fields.get("restart") or fields["deploy"]
+        conversion.warn(cursor, "another service waits for this one to complete, so it is restarted only on failure")
     if policy.get("Condition", "any") == "any":
         policy["Condition"] = "on-failure" if policy else "none"
 
@@ -107,7 +108,7 @@ def _drop_cycles(conversion: Conversion, needs: Mapping[str, dict[str, _Need]]) 
         dropped = [needs[name].pop(other) for name in members for other in list(needs[name]) if other in component]
         if dropped:
             names = ", ".join(sorted(members))
-            conversion.warn(f"{dropped[0].cursor.where}: a cycle of dependencies, so these start in any order: {names}")
+            conversion.warn(dropped[0].cursor, f"a cycle of dependencies, so these start in any order: {names}")
 
 
 def _explore(edges: Mapping[str, Iterable[str]], starts: Iterable[str]) -> Iterator[list[str]]:

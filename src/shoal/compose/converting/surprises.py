@@ -21,20 +21,20 @@ def warn_of_surprises(conversion: Conversion, services: Mapping[str, Fields], sp
         for key in ("entrypoint", "command"):
             if key in fields and (sign := _shell_sign(fields[key].value)):
                 conversion.warn(
-                    f"{fields[key].where}: no shell runs this, "
+                    fields[key],
+                    f"no shell runs this, "
                     f"so the program gets {sign} and what follows as arguments, "
-                    "while Compose drops them; remove them, or write [sh, -c, COMMAND]"
+                    "while Compose drops them; remove them, or write [sh, -c, COMMAND]",
                 )
             if key in fields and isinstance(fields[key].value, str) and ODD_SPACE.search(fields[key].value):
-                conversion.warn(
-                    f"{fields[key].where}: a no-break or invisible space separates no arguments; retype the spaces"
-                )
+                conversion.warn(fields[key], "a no-break or invisible space separates no arguments; retype the spaces")
         if "deploy" in fields and (trap := _schedule_trap(spec)):
-            conversion.warn(f"{fields['deploy'].where}: {trap}")
+            conversion.warn(fields["deploy"], f"{trap}")
         if "healthcheck" in fields and _may_check_another_task(name, spec):
             conversion.warn(
-                f"{fields['healthcheck'].where}: the name {name} may lead to another task of the service, "
-                "so the check can pass for a task that doesn't work; use localhost"
+                fields["healthcheck"],
+                f"the name {name} may lead to another task of the service, "
+                "so the check can pass for a task that doesn't work; use localhost",
             )
 
 

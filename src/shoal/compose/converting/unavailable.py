@@ -37,7 +37,7 @@ IGNORED = frozenset(
 
 def report_unavailable(conversion: Conversion, fields: Fields) -> None:
     for key in sorted(IGNORED & fields.keys()):
-        conversion.warn(f"{fields[key].where}: {key} is ignored: services don't support it")
+        conversion.warn(fields[key], f"{key} is ignored: services don't support it")
     for key in sorted(REFUSED.keys() & fields.keys()):
         with conversion.problems.caught():
             if _has_effect(key, fields):

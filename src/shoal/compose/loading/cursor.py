@@ -10,6 +10,7 @@ from shoal.compose.loading.documents import Map, Position, Seq
 from shoal.compose.loading.scalars import scalar_text
 from shoal.compose.problems import Problems
 from shoal.errors import InvalidArgument
+from shoal.model.stacks.effects import Effect, Kind, Place
 
 T = TypeVar("T")
 _BOOLEANS = {"true": True, "false": False, "yes": True, "no": False, "on": True, "off": False, "y": True, "n": False}
@@ -34,11 +35,17 @@ class Cursor:
         """Return an error about the value that names file, line and path."""
         return InvalidArgument(f"{self.where}: {text}")
 
+    def advice(self, text: str) -> Effect:
+        return Effect(kind=Kind.SETTING, text=text, place=self.place)
+
+    @property
+    def place(self) -> Place:
+        return Place(file=self.position.file, line=self.position.line, path=self.path)
+
     @property
     def where(self) -> str:
         """File, line and path: the prefix of error messages."""
-        line = f":{self.position.line}" if self.position.line else ""
-        return f"{self.position.file}{line}: {self.path}" if self.position.file else self.path
+        return self.place.text
 
     @property
     def is_mapping(self) -> bool:

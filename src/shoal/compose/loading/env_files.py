@@ -13,6 +13,7 @@ from shoal.errors import InvalidArgument
 from shoal.language.confidential import looks_confidential
 from shoal.language.texts import ellipsis
 from shoal.lib.user_text import lines_of
+from shoal.model.stacks.effects import Effect, file_advice
 
 MAX_QUOTED_CHARACTERS = 80
 _EXPORT = re.compile(r"export[^\S\n]+")
@@ -37,7 +38,7 @@ def parse_env_file(
     text: str,
     file: str,
     environment: Mapping[str, str],
-    warn: Callable[[str], None] = lambda _: None,
+    warn: Callable[[Effect], None] = lambda _: None,
     inputs: Inputs | None = None,
     *,
     earlier: Mapping[str, str] | None = None,
@@ -77,7 +78,7 @@ def parse_env_file(
                 unset.setdefault(missing, name)
             # what follows a dollar sign in a password is a part of that password
             what = f"a variable in {name}" if looks_confidential(name) else f"the variable {missing}"
-            warn(f"{file}:{line}: {what} is not set; write $$ for a dollar sign")
+            warn(file_advice(f"{what} is not set; write $$ for a dollar sign", file, line))
     return found
 
 

@@ -12,6 +12,7 @@ from shoal.compose.loading.inputs import Inputs
 from shoal.compose.problems import Problems
 from shoal.errors import NotFound, ShoalError
 from shoal.lib.user_text import decode_text
+from shoal.model.stacks.effects import Effect
 
 # Returns the content of a file. Raises NotFound.
 ReadFile = Callable[[str], bytes]
@@ -41,7 +42,7 @@ class EnvironmentFiles:
         self,
         read: ReadFile,
         variables: Mapping[str, str],
-        warn: Callable[[str], None],
+        warn: Callable[[Effect], None],
         problems: Problems,
         inputs: Inputs,
         is_stored: Callable[[str], bool],

@@ -13,6 +13,7 @@ from shoal.compose.loading.expansion_limit import ExpansionLimit
 from shoal.compose.loading.merging import merge, without
 from shoal.compose.loading.paths import seen_from_outside, service_with_paths, with_paths
 from shoal.errors import NotFound
+from shoal.model.stacks.effects import Effect, file_advice
 
 MAX_EXTENDS_DEPTH = 64
 
@@ -109,7 +110,7 @@ class Extender:
         return self._sources[file]
 
 
-def with_optional_dependencies(service: Any, missing: Collection[str], warn: Callable[[str], None]) -> Any:
+def with_optional_dependencies(service: Any, missing: Collection[str], warn: Callable[[Effect], None]) -> Any:
     """Excuse inherited dependencies that the project lacks. Compose refuses them, but nothing can wait for them."""
     dependencies = service.get("depends_on") if isinstance(service, Map) else None
     if not isinstance(dependencies, Map):
@@ -117,6 +118,7 @@ def with_optional_dependencies(service: Any, missing: Collection[str], warn: Cal
     relaxed = Map(dependencies, dependencies.positions)
     for name, settings in dependencies.items():
         if name in missing and isinstance(settings, Map) and settings.get("required") is not False:
-            warn(f"depends_on from `extends`: {name} is not an active service of this stack, so it isn't awaited")
+            text = f"depends_on from `extends`: {name} is not an active service of this stack, so it isn't awaited"
+            warn(file_advice(text))
             relaxed[name] = Map({**settings, "required": False}, settings.positions)
     return Map({**service, "depends_on": relaxed}, service.positions)

@@ -45,6 +45,7 @@ from shoal.compose.problems import Problems
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.user_text import decode_text
 from shoal.model.base import Struct
+from shoal.model.stacks.effects import Effect, file_advice
 from shoal.model.variables import StoredVariables
 
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
@@ -64,7 +65,7 @@ class Project(Struct):
     name: str
     values: Any
     variables: dict[str, str]
-    warnings: tuple[str, ...] = ()
+    advice: tuple[Effect, ...] = ()
     name_in_files: str = ""
     # the folder of the first file, and the paths that were written as relative ones; all are absolute here
     directory: str = "/"
@@ -140,7 +141,7 @@ class Loader:
         self._incomplete_paths: dict[str, str] = {}
         self._files: dict[str, None] = {}
         self._private_files: set[str] = set()
-        self._warnings: dict[str, None] = {}
+        self._advice: dict[Effect, None] = {}
         self._inputs = Inputs()
         self._inherited_dependencies: set[str] = set()
         self._included_variables: dict[str, str] = {}
@@ -181,7 +182,7 @@ class Loader:
             name=name,
             values=found,
             variables=self._included_variables | values,
-            warnings=tuple(self._warnings),
+            advice=tuple(self._advice),
             name_in_files=name_in_files,
             directory=self._absolute(directory),
             relative_paths=frozenset(self._relative_paths),
@@ -273,9 +274,8 @@ class Loader:
         version = document.pop("version", None)
         if version is not None and str(version).split(".")[0] in {"1", "2"}:
             position = document.positions["version"]
-            self._warn(
-                f"{path}:{position.line}: version {version} is obsolete; the file is read as a current Compose file"
-            )
+            text = f"version {version} is obsolete; the file is read as a current Compose file"
+            self._warn(file_advice(text, path, position.line))
 
     def _prepared(self, path: str, variables: Variables) -> list[Document]:
         """Steps 1 to 3."""
@@ -317,7 +317,7 @@ class Loader:
                 merged = merge(without(merged, replaced), extender.extended(Source(path, directory, document)))
         for variable in variables.unset:
             self._inputs.unset[variable] = ""
-            self._warn(f"the variable {variable} is not set; using an empty string")
+            self._warn(file_advice(f"the variable {variable} is not set; using an empty string"))
         self._note_mount_sources(variables, directory)
         return _with_services(merged, _with_build_context)
 
@@ -381,8 +381,8 @@ class Loader:
                 self._expansion_limit.count_nested(position.file, complete[name])
         return Map({**values, "services": complete}, values.positions)
 
-    def _warn(self, text: str) -> None:
-        self._warnings[text] = None
+    def _warn(self, advice: Effect) -> None:
+        self._advice[advice] = None
 
 
 def _with_services(values: Map, change: Callable[[Any], Any]) -> Map:

@@ -13,6 +13,7 @@ from shoal.compose.loading.environment import ReadFile
 from shoal.compose.loading.stored_variables import STORED
 from shoal.errors import InvalidArgument
 from shoal.lib.user_text import decode_text
+from shoal.model.stacks.effects import Effect, file_advice
 
 # in Compose's order of preference
 _OVERRIDES = (
@@ -25,7 +26,7 @@ class Selection(NamedTuple):
 
     files: Sequence[str]
     env_files: Sequence[str]
-    warnings: Sequence[str] = ()
+    advice: Sequence[Effect] = ()
     are_files_named: bool = True
     replaced_files: Sequence[str] = ()
 
@@ -58,19 +59,21 @@ def select_files(given: Selection, environment: Mapping[str, str], disk: Disk) -
     if files := _listed_files("", _variables(env_files(""), environment, disk), disk):
         return Selection(files, env_files(posixpath.dirname(files[0]), ""))
     folder = _nearest_project_folder(disk)
-    warnings = []
+    advice = []
     if folder and not named and env_files(""):
-        warnings.append(
+        text = (
             f"the .env of this folder comes before that of the project, as with Compose; if it isn't meant for "
             f"the stack, run this in {folder}"
         )
+        advice.append(file_advice(text))
     # Compose overlooks this from a subfolder, and takes the files for development instead
     if folder and (files := _listed_files(folder, _variables(env_files(folder), environment, disk), disk)):
-        return Selection(files, env_files(posixpath.dirname(files[0]), folder, ""), warnings)
+        return Selection(files, env_files(posixpath.dirname(files[0]), folder, ""), advice)
     in_folder = disk._replace(has_file=lambda name: disk.has_file(posixpath.join(folder, name)))
     names = _default_files(in_folder)
     files = [posixpath.join(folder, name) for name in names]
-    return Selection(files, env_files(folder, ""), [*warnings, *_warnings(names, in_folder)], are_files_named=False)
+    advice += map(file_advice, _differences_from_compose(names, in_folder))
+    return Selection(files, env_files(folder, ""), advice, are_files_named=False)
 
 
 def select_with_stored(given: Selection, environment: Mapping[str, str], disk: Disk, stored: str) -> Selection:
@@ -141,7 +144,7 @@ def _default_files(disk: Disk) -> list[str]:
     return [first, *filter(disk.has_file, [first.replace(".", ".override.")])]
 
 
-def _warnings(files: Sequence[str], disk: Disk) -> Iterator[str]:
+def _differences_from_compose(files: Sequence[str], disk: Disk) -> Iterator[str]:
     """Compose's choice differs for some mixtures of names. Following it would change stacks that are deployed."""
     first = files[0]
     for override in files[1:]:

@@ -13,6 +13,7 @@ from shoal.compose.loading.encryption import is_encrypted
 from shoal.compose.loading.env_files import assignments_of, parse_env_file
 from shoal.compose.loading.interpolation import Variables
 from shoal.errors import InvalidArgument
+from shoal.model.stacks.effects import Effect
 
 # stands for a file's name in messages
 STORED = "the stored variables"
@@ -54,8 +55,9 @@ def values_to_store(texts: Mapping[str, str]) -> dict[str, str]:
     return values
 
 
-def _refuse_unset(warning: str) -> None:
-    raise InvalidArgument(f"{warning}, or put the value into single quotes, or set that variable in an earlier line")
+def _refuse_unset(advice: Effect) -> None:
+    other_remedies = "or put the value into single quotes, or set that variable in an earlier line"
+    raise InvalidArgument(f"{advice.place.text}: {advice.text}, {other_remedies}")
 
 
 def broken_values(values: Mapping[str, str]) -> list[str]:

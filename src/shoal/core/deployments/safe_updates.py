@@ -23,6 +23,7 @@ from shoal.model.objects import Service
 from shoal.model.rollouts import UpdateDefaults
 from shoal.model.specs import EndpointSpec, ServiceSpec
 from shoal.model.stacks.deployed_services import DeployedService, ServiceKind
+from shoal.model.stacks.effects import Effect, hint
 from shoal.model.status.finding import listed
 from shoal.model.volumes.kinds import VolumeKind
 
@@ -39,19 +40,19 @@ def safe_defaults(view: SwarmView, service: Service, spec: ServiceSpec) -> Updat
     return UpdateDefaults.START_FIRST
 
 
-def with_outage_notice(view: SwarmView, before: Service, after: Service) -> tuple[Service, list[str]]:
-    """Say so the first time that a site stops for an update only because Shoal doesn't know what its volumes hold."""
+def outage_advice(view: SwarmView, before: Service, after: Service) -> list[Effect]:
+    """Say so if a site stops for an update only because Shoal doesn't know what its volumes hold."""
     deployed, spec = after.deployed, after.spec
-    if deployed is None or deployed.knows_of_outage or not replaces_all_tasks(before.spec, spec):
-        return after, []
+    if deployed is None or not replaces_all_tasks(before.spec, spec):
+        return []
     has_order = spec.update_config is not None and bool(spec.update_config.order)
     could_start_first = _is_reached(deployed, spec) and deployed.may_start_first and not _is_exclusive(spec)
     if after.update_defaults != UpdateDefaults.STOP_FIRST or has_order or not could_start_first:
-        return after, []
+        return []
     mounts = _mounts_for_one_task(view, after, spec)
     is_unknown = all(each.kind == VolumeKind.OTHER and not each.is_stated for _, each in mounts)
     if not mounts or not is_unknown or not has_one_slot(spec) or has_unnamed_state(view, after, spec):
-        return after, []
+        return []
     names = listed([short_name_of(spec, mount) for mount, _ in mounts])
     reason = mounts[0][1].reason
     notice = (
@@ -61,7 +62,7 @@ def with_outage_notice(view: SwarmView, before: Service, after: Service) -> tupl
     )
     if any(is_unnamed(mount) for mount, _ in mounts):
         notice += f"; for a cache, list its path in {REPLACEABLE} instead"
-    return replace(after, deployed=replace(deployed, knows_of_outage=True)), [notice]
+    return [hint(notice)]
 
 
 def _mounts_for_one_task(view: SwarmView, service: Service, spec: ServiceSpec) -> list[tuple[Mount, KindDecision]]:

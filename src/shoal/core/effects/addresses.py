@@ -11,6 +11,7 @@ from shoal.core.routes.guards_by_hand import guards_by_hand
 from shoal.core.routes.labels import routing_of
 from shoal.core.routes.options import RouteOptions
 from shoal.core.services.defaults import is_replicated, replicas_of
+from shoal.core.services.port_addresses import addresses_of
 from shoal.core.services.public_ports import database_at, key_of, port_text, public_ports
 from shoal.core.settings.service import AUTOSCALE, HTTPS_MAINTENANCE
 from shoal.model.routes import EXACT
@@ -34,12 +35,13 @@ def address_effects(live: Release, wanted: Release) -> Iterator[Effect]:
         gone = addresses.keys() - remaining
         if ports := listed_names(gone - _routes(live.specs[name]).keys()):
             yield Effect(text=f"Removes {ports}")
-        if urls := listed_names(gone & _routes(live.specs[name]).keys()):
+        for url in sorted(gone & _routes(live.specs[name]).keys()):
             yield Effect(
                 kind=Kind.ADDRESS_GOES,
-                text=f"Removes {urls}",
-                loss=f"{urls}, which {name} no longer serves",
+                text=f"Removes {url}",
+                loss=f"{url}, which {name} no longer serves",
                 remedy="to keep it, check the service's labels and replicas",
+                names=(url,),
             )
 
 
@@ -52,7 +54,23 @@ def opened_databases(
         for port in public_ports(spec):
             if (database := database_at(spec, port)) and key_of(port) not in were_open:
                 text = f"{port_text(port)} of {spec.name} makes {database} public, past the hosts' firewalls"
-                yield spec.name, port, Effect(kind=Kind.DATABASE_OPENS, text=text)
+                yield spec.name, port, Effect(kind=Kind.DATABASE_OPENS, text=text, names=(_port_name(spec, port),))
+
+
+def opened_beside_routes(
+    live: Iterable[ServiceSpec], wanted: Iterable[ServiceSpec]
+) -> Iterator[tuple[str, PortConfig, Effect]]:
+    """Like `opened_databases`, for the other ports that name no address. The caller knows that there is a route."""
+    were_open = {key_of(port) for spec in live for port in public_ports(spec)}
+    for spec in wanted:
+        for port in public_ports(spec):
+            if key_of(port) not in were_open and not addresses_of(spec, port) and not database_at(spec, port):
+                text = f"{port_text(port)} of {spec.name} opens to everybody, past the routes and the hosts' firewalls"
+                yield spec.name, port, Effect(kind=Kind.PROTECTION_ENDS, text=text, names=(_port_name(spec, port),))
+
+
+def _port_name(spec: ServiceSpec, port: PortConfig) -> str:
+    return f"{spec.name}/{port.published_port or port.target_port}"
 
 
 def may_answer(spec: ServiceSpec) -> bool:
@@ -86,6 +104,7 @@ def guard_effects(live: Release, wanted: Release) -> Iterator[Effect]:
                     remedy=guard.label
                     and f"to keep it, set the label {guard.label} of {name} (for a stack, in its file)",
                     evidence=(Evidence.SET_BY_HAND,) if guard.label in guards_by_hand(labels) else (),
+                    names=(name,),
                 )
 
 

@@ -35,7 +35,7 @@ def changes_by_hand(
     deployed, since_ns = _as_deployed(deployments, revisions, before)
     if deployed is None:
         return None
-    present, standing = _settings(before), changed_settings(deployed, before)
+    present, standing = settings_of(before), changed_settings(deployed, before)
     authors: dict[str, str] = {}
     for name, value, author in _choices(deployed, since_ns, revisions):
         # the first counts, since an undo brings back a value that somebody else has chosen
@@ -86,17 +86,17 @@ def _choices(deployed: ServiceSpec, since_ns: int, revisions: Sequence[Revision]
         if _written_at_ns(revision) <= since_ns:
             continue
         if author := revision.claimed_author or revision.author:
-            settings = _settings(revision.spec)
+            settings = settings_of(revision.spec)
             yield from ((name, settings.get(name), author) for name in changed_settings(previous, revision.spec))
         previous = revision.spec
 
 
 def changed_settings(one: ServiceSpec, other: ServiceSpec) -> set[str]:
-    first, second = _settings(one), _settings(other)
+    first, second = settings_of(one), settings_of(other)
     return {name for name in first.keys() | second.keys() if first.get(name) != second.get(name)}
 
 
-def _settings(spec: ServiceSpec) -> dict[str, Any]:
+def settings_of(spec: ServiceSpec) -> dict[str, Any]:
     """Return the values by names such as `Env.DEBUG`, `Image` and `Replicas`."""
     fields = msgspec.to_builtins(spec)
     fields["TaskTemplate"] = msgspec.to_builtins(comparable_template(spec.task_template))

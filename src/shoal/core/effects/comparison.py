@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from shoal.core.effects.addresses import address_effects, guard_effects, opened_databases
-from shoal.core.effects.by_hand import changed_settings
+from shoal.core.effects.by_hand import changed_settings, settings_of
+from shoal.core.effects.keys import digest_of
 from shoal.core.effects.ledger import ValueEvidence
-from shoal.core.effects.mounts import mount_effects
+from shoal.core.effects.mounts import DataFacts, mount_effects
 from shoal.core.effects.release import Release, ValueKey, image_of
 from shoal.core.effects.shared_names import SharedNetwork, name_effects
 from shoal.core.effects.values import value_effects
@@ -39,19 +40,22 @@ class Circumstances(NamedTuple):
     evidence: tuple[str, ...] = ()
     network_of: Callable[[str], SharedNetwork] = lambda _id: SharedNetwork()
     without_failover: Mapping[str, str] = {}
+    data: DataFacts = DataFacts()
+    digest_key: str = ""
 
 
 def compare(live: Release, wanted: Release, known: Circumstances) -> list[Effect]:
     """Return all that differs for a visitor, a task or its data."""
     is_way_back = Evidence.WAY_BACK in known.evidence
+    lost = {name: changes for name, changes in known.by_hand.items() if changes.lost}
     effects = [
         *_service_effects(live, wanted, "earlier" if is_way_back else "new"),
-        *value_effects(live, wanted, known.values, is_way_back=is_way_back),
+        *value_effects(live, wanted, known.values, is_way_back=is_way_back, digest_key=known.digest_key),
         *address_effects(live, wanted),
         *name_effects(live, wanted, known.network_of),
         *guard_effects(live, wanted),
-        *mount_effects(live, wanted),
-        *(_effect_on_changes_by_hand(name, changes) for name, changes in known.by_hand.items() if changes.lost),
+        *mount_effects(live, wanted, known.data),
+        *(_effect_on_changes_by_hand(live.specs[name], each, known.digest_key) for name, each in lost.items()),
         *_failover_effects(live, wanted, known.without_failover),
     ]
     if is_way_back:
@@ -100,7 +104,8 @@ def _name_for_users(setting: str) -> str:
     return _NAMES_IN_FILES.get(field) or re.sub(r"(?<=[a-z])(?=[A-Z])", " ", field).lower()
 
 
-def _effect_on_changes_by_hand(service: str, changes: ChangesByHand) -> Effect:
+def _effect_on_changes_by_hand(live: ServiceSpec, changes: ChangesByHand, digest_key: str) -> Effect:
+    service = live.name
     if changes.lost == ("Replicas",):
         return Effect(service=service, text="drops a scaling by hand")
     return Effect(
@@ -109,4 +114,5 @@ def _effect_on_changes_by_hand(service: str, changes: ChangesByHand) -> Effect:
         text="drops a change by hand",
         loss=f"what {', '.join(changes.authors)} has changed by hand in {service}: {listed_names(changes.lost)}",
         remedy=f"to keep it, put it into the files; see `shoal service history {service}`",
+        change=digest_of(digest_key, *map(settings_of(live).get, changes.lost)),
     )

@@ -7,6 +7,7 @@ and the live one was set elsewhere. A rollback to `old` makes the ledger forget 
 from __future__ import annotations
 
 import hmac
+from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
@@ -78,6 +79,7 @@ def evidence_about_values(
     `replaced`: the earlier data of secrets and configs. The ledger misses what came and went between two deployments.
     """
     ledger, found = as_found(ledger, live, last_sender), {}
+    emptied = _services_with_emptied_files(live, wanted, origins)
     for key, live_value in live.values.items():
         value = wanted.values.get(key)
         if value == live_value:
@@ -90,8 +92,20 @@ def evidence_about_values(
             evidence.append(Evidence.EARLIER)
         elif origins.sender == CI_SENDER:
             evidence.append(Evidence.NEW_FROM_CI)
+        if value is None and sender.id == origins.sender == CI_SENDER and key.service not in emptied:
+            evidence.append(Evidence.DROPPED_BY_CI)
         found[key] = ValueEvidence(tuple(evidence), sender.author)
     return found
+
+
+def _services_with_emptied_files(live: Release, wanted: Release, origins: ValueOrigins) -> set[str]:
+    """If the secret is missing from which a job writes its env file, that file loses all its variables at once."""
+    of_files = [
+        key for key in {*live.values, *wanted.values} if origins.by_key.get(key.text) == Evidence.FROM_LOCAL_FILE
+    ]
+    counts = Counter(key.service for key in of_files if key.kind == VARIABLE)
+    keeping = {key.service for key in of_files if key.kind == VARIABLE and key in wanted.values}
+    return {service for service, count in counts.items() if count > 1} - keeping
 
 
 def values_from_local_files(ledger: ValueLedger, live: Release) -> dict[ValueKey, ValueEvidence]:

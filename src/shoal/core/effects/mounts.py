@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple
 
 from shoal.core.data.volumes.keeping import is_replaceable
 from shoal.core.effects.release import PROGRAM, Release, ValueKey
@@ -18,7 +19,32 @@ from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.effects import Effect, Evidence, Kind
 
 
-def mount_effects(live: Release, wanted: Release) -> Iterator[Effect]:
+class DataFacts(NamedTuple):
+    """What the swarm knows about the data of a deployment.
+
+    Attributes:
+        unwritten: the volumes and folders in which their nodes have seen nothing.
+        without_database: those of removed services in which there is no database.
+        deleted: by removed service, the paths of the anonymous volumes that go with its tasks.
+        programs: by removed or new service, what it runs.
+    """
+
+    unwritten: Collection[str] = ()
+    without_database: Collection[str] = ()
+    deleted: Mapping[str, Collection[str]] = {}
+    programs: Mapping[str, object] = {}
+
+
+def mount_effects(live: Release, wanted: Release, facts: DataFacts) -> Iterator[Effect]:
+    for name, targets in facts.deleted.items():
+        for target in sorted(targets):
+            yield Effect(
+                kind=Kind.FILES_ARE_DELETED,
+                service=name,
+                text=f"the files at {target} are deleted",
+                loss=f"the files of {name} at {target}, whose anonymous volumes go with its tasks",
+                remedy="to keep the service, add --prune=false",
+            )
     sources = {name: _sources_by_target(spec) for name, spec in wanted.specs.items()}
     # a renamed service is a new one that has the mounts of a removed one
     of_new_services = {mount for name in sources.keys() - live.specs.keys() for mount in sources[name].items()}
@@ -40,10 +66,27 @@ def mount_effects(live: Release, wanted: Release) -> Iterator[Effect]:
                     effect = replace(effect, remedy=remedy)
                 elif name not in sources and ValueKey(PROGRAM, name, "") not in live.values:
                     effect = replace(effect, evidence=(Evidence.UNDO_REMOVES_SERVICE,))
+                if mount.source in facts.unwritten:
+                    effect = replace(effect, evidence=(*effect.evidence, Evidence.UNWRITTEN))
+                elif mount.source in facts.without_database and name not in sources:
+                    heirs = _possible_heirs(name, target, live, wanted, facts)
+                    effect = effect if heirs else replace(effect, evidence=(*effect.evidence, Evidence.UNCLAIMED))
                 yield effect
         if name in sources:
             for target in sorted(sources[name].keys() - _sources_by_target(spec).keys()):
                 yield Effect(service=name, text=f"mounts {source_text(sources[name][target])} at {target}")
+
+
+def _possible_heirs(removed: str, target: str, live: Release, wanted: Release, facts: DataFacts) -> list[str]:
+    """Return the new services that run the same program, have a mount at the same path, or start with empty data."""
+    in_use = {mount.source for spec in live.specs.values() for mount in all_mounts(spec)}
+    heirs = []
+    for name in wanted.specs.keys() - live.specs.keys():
+        spec = wanted.specs[name]
+        starts_empty = any(may_hold_data(mount) and mount.source not in in_use for mount in all_mounts(spec))
+        if starts_empty or target in _sources_by_target(spec) or facts.programs[name] == facts.programs[removed]:
+            heirs.append(name)
+    return heirs
 
 
 def _is_handed_on(mount: Mount, wanted: ServiceSpec | None) -> bool:
@@ -94,4 +137,6 @@ def _effect(service: str, target: str, source: str, new_sources: Mapping[str, st
         text=text,
         loss=f"the data of {service}: {text}",
         remedy="the files are kept, but not copied",
+        names=(source,),
+        topic="mount",
     )

@@ -52,6 +52,7 @@ def _effects_on(network: SharedNetwork, lost: list[tuple[str, ServiceSpec]]) -> 
                 loss=f"the name {name} on network {network.name}, by which {users} reaches {owner.name}",
                 remedy=f"change {users} first, or keep {name} as an alias on that network",
                 evidence=(Evidence.MENTIONED,),
+                names=(name,),
             )
         elif others:
             unmentioned.add(name)

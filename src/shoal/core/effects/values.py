@@ -6,10 +6,17 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from shoal.core.effects.harm import level_of
+from shoal.core.effects.keys import digest_of
 from shoal.core.effects.ledger import ValueEvidence
-from shoal.core.effects.release import CONFIG, FILES, PROGRAM, SECRET, VARIABLE, Release, ValueKey
+from shoal.core.effects.release import CONFIG, FILES, PROGRAM, SECRET, VARIABLE, Release, ValueKey, image_of
 from shoal.core.effects.wording import listed_names, shown_path
-from shoal.model.stacks.effects import Effect, Evidence, Kind
+from shoal.core.services.database_images import has_same_data_format
+from shoal.core.services.defaults import container_of
+from shoal.language.confidential import is_shown_in_plans
+from shoal.model.base import replace
+from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, Evidence, Kind, Level
 
 
 class _Verb(NamedTuple):
@@ -24,9 +31,9 @@ _KINDS_OF_CHANGES = {VARIABLE: Kind.VARIABLE_CHANGES, SECRET: Kind.SECRET_CHANGE
 
 
 def value_effects(
-    live: Release, wanted: Release, known: Mapping[ValueKey, ValueEvidence], *, is_way_back: bool
+    live: Release, wanted: Release, known: Mapping[ValueKey, ValueEvidence], *, is_way_back: bool, digest_key: str
 ) -> Iterator[Effect]:
-    """Values of one service that fare alike share an effect."""
+    """Values of one service that fare alike share an effect. `digest_key` keeps keys from confirming a guess."""
     lasting_services = {"", *(live.specs.keys() & wanted.specs.keys())}
     groups: dict[tuple[str, str, _Verb, ValueEvidence], list[str]] = defaultdict(list)
     for key in {**wanted.values, **live.values}:
@@ -35,7 +42,8 @@ def value_effects(
             continue
         about = known.get(key, ValueEvidence())
         if is_way_back:
-            about = about._replace(evidence=(*about.evidence, Evidence.WAY_BACK, Evidence.EARLIER))
+            short = [Evidence.SHORT] if _is_short(key, after) else []
+            about = about._replace(evidence=(*about.evidence, Evidence.WAY_BACK, Evidence.EARLIER, *short))
         verb = _verb(before, after, about)
         # a secret has only begun or ceased to be mounted, or a service to have data
         is_only_bookkeeping = None in (before, after) and (not key.service or key.kind == PROGRAM)
@@ -43,9 +51,15 @@ def value_effects(
             groups[key.kind, key.service, verb, about].append(key.name)
     for (kind, service, verb, about), names in groups.items():
         if kind == PROGRAM:
-            yield _effect_on_data(service, about)
-        else:
-            yield _effect(kind, service, names, verb, about)
+            yield _effect_on_data(live.specs[service], wanted.specs[service], about)
+            continue
+        keys = [ValueKey(kind, service, name) for name in sorted(names)]
+        change = digest_of(digest_key, *((live.values.get(key), wanted.values.get(key)) for key in keys))
+        yield replace(_effect(kind, service, names, verb, about), change=change)
+
+
+def _is_short(key: ValueKey, value: bytes | None) -> bool:
+    return key.kind == VARIABLE and value is not None and is_shown_in_plans(key.name, value.decode(errors="replace"))
 
 
 def _verb(before: bytes | None, after: bytes | None, about: ValueEvidence) -> _Verb:
@@ -109,12 +123,21 @@ def _remedy(about: ValueEvidence) -> str:
     return "check that the new value hasn't been revoked"
 
 
-def _effect_on_data(service: str, about: ValueEvidence) -> Effect:
-    return Effect(
-        kind=Kind.OTHER_PROGRAM_ON_DATA,
-        service=service,
-        text="keeps its data",
-        loss=f"the present image or command of {service}, whose data another one may not be able to read",
+def _effect_on_data(before: ServiceSpec, after: ServiceSpec, about: ValueEvidence) -> Effect:
+    is_same_image, evidence = image_of(before) == image_of(after), about.evidence
+    if is_same_image:
+        evidence = (*evidence, Evidence.SAME_IMAGE)
+    elif has_same_data_format(before, after):
+        evidence = (*evidence, Evidence.SAME_DATA_FORMAT)
+    effect = Effect(kind=Kind.OTHER_PROGRAM_ON_DATA, service=after.name, text="keeps its data", evidence=evidence)
+    if level_of(effect) == Level.LINE:
+        return effect
+    verb = "returns to an earlier" if Evidence.EARLIER in evidence else "gets another"
+    # no two builds have the same digest, so the names of the images must do
+    programs = [(each.image.partition("@")[0], each.command, each.args) for each in map(container_of, (before, after))]
+    return replace(
+        effect,
+        text=f"{after.name} {verb} {'command' if is_same_image else 'image'}, which may not be able to read its data",
         remedy="check that it can, and that your files are up to date",
-        evidence=about.evidence,
+        change=digest_of(*programs),
     )

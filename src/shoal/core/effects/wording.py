@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from shoal.language.texts import capitalize, ellipsis
-from shoal.model.stacks.effects import Effect
+from shoal.model.stacks.effects import Effect, Kind
 from shoal.model.status.finding import listed
 
 MAX_NAMES = 12
@@ -37,12 +37,17 @@ def lines_to_store(lines: Iterable[str]) -> tuple[str, ...]:
     return tuple(short)
 
 
-def loss_text(effect: Effect, opening: str = "production loses") -> str:
-    return f"{opening} {effect.loss}" if effect.loss else effect.text
+def sentence_of(effect: Effect, opening: str = "production loses") -> str:
+    """Return an effect with its object and its place, but without its remedy."""
+    text, place = f"{opening} {effect.loss}" if effect.loss else effect.text, effect.place.text
+    if effect.kind == Kind.SETTING:
+        return f"{place}: {text}" if place else text
+    text = f"{effect.name}: {text}" if effect.name else text
+    return f"{text} ({place})" if place else text
 
 
 def warning_text(effect: Effect) -> str:
-    return "; ".join(filter(None, (loss_text(effect), effect.remedy)))
+    return "; ".join(filter(None, (sentence_of(effect), effect.remedy)))
 
 
 def listed_names(names: Iterable[str]) -> str:

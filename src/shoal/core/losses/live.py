@@ -80,6 +80,9 @@ def _release(live: StackDeployment, heads: Sequence[DeploymentHead]) -> LiveRele
         origin=live.origin,
         sources=live.sources,
         has_never_worked=not any(head.state.was_live for head in heads),
+        to_prune=() if live.state.was_live else tuple(live.state.to_prune),
+        shown_keys=live.shown_keys,
+        key_salt=live.key_salt,
     )
 
 

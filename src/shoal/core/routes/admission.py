@@ -19,10 +19,10 @@ from shoal.core.settings.service import HTTPS, HTTPS_ALLOW, HTTPS_CERTIFICATE, H
 from shoal.core.settings.swarm import TRAEFIK_LABELS
 from shoal.errors import InvalidArgument, InvalidLabel
 from shoal.model.base import replace
-from shoal.model.deployments import Remark
 from shoal.model.objects import Cluster, Service, node_name
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, obstacle
 from shoal.model.states import NodeState
 
 _PORTS = (HTTP_PORT, HTTPS_PORT)
@@ -212,7 +212,7 @@ class _Claims:
         return rivals
 
 
-def taken_routes(view: RouteView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> Iterator[Remark]:
+def taken_routes(view: RouteView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> Iterator[Effect]:
     """Report the routes of a deployment that are invalid, or clash with the swarm's or with earlier ones in `specs`."""
     settings = settings_of(view.cluster())
     stored = [each.spec for each in view.services() if each.spec.name not in removed]
@@ -229,9 +229,9 @@ def taken_routes(view: RouteView, specs: Sequence[ServiceSpec], removed: Collect
             check_routers(marked[-1], deployed.values())
         except InvalidArgument as error:
             if isinstance(error, InvalidLabel) and error.label in spec.labels:
-                yield Remark(name=spec.name, text=error.message, topic="label", detail=error.label)
+                yield obstacle(name=spec.name, text=error.message, topic="label", detail=error.label)
             else:
-                yield Remark(name=spec.name, text=error.message)
+                yield obstacle(name=spec.name, text=error.message)
 
 
 def route_warnings(view: RouteView, spec: ServiceSpec) -> list[str]:

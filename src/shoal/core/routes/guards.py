@@ -42,6 +42,11 @@ _GUARDS: tuple[tuple[Callable[[RouteOptions], bool], EndedGuard], ...] = (
 )
 
 
+def restricts_access(options: RouteOptions) -> bool:
+    """Whether a route has a login or an allow list."""
+    return any(has_guard(options) for has_guard, guard in _GUARDS if guard.label != HTTPS_MAINTENANCE.label)
+
+
 def ended_guards(before: Mapping[str, str], after: Mapping[str, str]) -> Iterator[EndedGuard]:
     """Yield each guard that the labels `before` have, and those `after` lack."""
     old, new = routing_of(before), routing_of(after)

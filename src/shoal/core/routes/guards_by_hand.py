@@ -49,7 +49,7 @@ def check_keeps_guards(present: ServiceSpec, deployed: ServiceSpec) -> None:
         if guard.label in marks:
             raise InvalidArgument(
                 f"service {present.name} would lose {guard.text}; it was set by hand: put the label {guard.label} "
-                "into the file, or remove it by hand first, or use `shoal deploy --accept-losses`"
+                "into the file, or remove it by hand first, or accept that in `shoal deploy`"
             )
 
 

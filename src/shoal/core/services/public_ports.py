@@ -8,11 +8,7 @@ from ipaddress import ip_address
 from shoal.core.services.database_images import image_name_of
 from shoal.core.services.port_addresses import addresses_of
 from shoal.language.port_addresses import PortKey, port_key
-from shoal.model.findings import causes
-from shoal.model.objects import Service
 from shoal.model.specs import PortConfig, ServiceSpec
-from shoal.model.status.finding import Finding, listed
-from shoal.model.status.remedies import RemedyStep
 
 _DATABASES = {
     1433: "SQL Server", 1521: "Oracle", 2379: "etcd", 3306: "MySQL", 5432: "PostgreSQL", 5672: "RabbitMQ",
@@ -52,10 +48,3 @@ def closing_advice(port: PortConfig) -> str:
         "other services need no published port, so remove it, "
         f"or write 127.0.0.1:{port.published_port or ''}:{port.target_port} in its Compose file"
     )
-
-
-def exposure_findings(service: Service) -> Iterator[Finding]:
-    spec = service.spec
-    if ports := [port for port in public_ports(spec) if database_at(spec, port)]:
-        names, advice = listed([port_text(each) for each in ports]), [RemedyStep(closing_advice(ports[0]))]
-        yield causes.EXPOSED.about(service, ports=names, database=database_at(spec, ports[0]), advice=advice)

@@ -217,6 +217,7 @@ def loss_of(plan: FailoverPlan, hostname: str) -> Effect:
     moment = moment_text(plan.at_ns)
     return Effect(
         kind=Kind.WRITES_ARE_LOST,
+        names=tuple(plan.volumes),
         text=f"{', '.join(plan.volumes)} go back to {moment}",
         loss=f"all writes to {', '.join(plan.volumes)} after {moment}",
         remedy=f"if {hostname} is only cut off, it may still take writes, which are lost too: switch it off first",

@@ -12,19 +12,19 @@ from shoal.core.data.volumes.sharing import asks_for_copies
 from shoal.core.services.label_proxies import is_label_proxy, is_site, mounts_engine_socket, proxies_and_sites
 from shoal.core.settings.service import HTTPS, HTTPS_TRAEFIK
 from shoal.core.view import SwarmView
-from shoal.model.deployments import Remark
 from shoal.model.findings import causes
 from shoal.model.objects import node_name
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, hint
 from shoal.model.states import TaskState
 from shoal.model.status.finding import Finding, listed
 
 _USE_ROUTES = f"set {HTTPS}: HOST or {HTTPS_TRAEFIK}: true in deploy.labels"
 
 
-def proxy_remarks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
-    """Yield a warning for each service that a deployment turns into such a site, or gives the socket."""
-    yield from _socket_remarks(view, specs)
+def proxy_advice(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Effect]:
+    """Yield advice for each service that a deployment turns into such a site, or gives the socket."""
+    yield from _socket_advice(view, specs)
     stored_specs = [service.spec for service in view.services()]
     proxies = list(filter(is_label_proxy, (*specs, *stored_specs)))
     for spec in filter(is_site, specs):
@@ -40,10 +40,10 @@ def proxy_remarks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Rem
                 "it is kept on the node of its proxy, since docker.sock shows no other; "
                 f"to use all nodes, remove the proxy, and {_USE_ROUTES}"
             )
-        yield Remark(name=spec.name, text=text)
+        yield hint(text, spec.name)
 
 
-def _socket_remarks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
+def _socket_advice(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Effect]:
     for spec in filter(mounts_engine_socket, specs):
         stored = view.service_named(spec.name)
         if is_label_proxy(spec) or (stored is not None and mounts_engine_socket(stored.spec)):
@@ -51,7 +51,7 @@ def _socket_remarks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[R
         text = "docker.sock shows containers under the names of tasks, without container_name or Compose's labels"
         if spec.mode.global_ is None and len(list(view.nodes())) > 1:
             text += ", and only those of one node; to see all, set deploy.mode to global, or keep the stack on one node"
-        yield Remark(name=spec.name, text=text)
+        yield hint(text, spec.name)
 
 
 def hidden_site_findings(view: SwarmView) -> Iterator[Finding]:

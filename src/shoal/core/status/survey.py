@@ -24,10 +24,10 @@ from shoal.core.images.copies import copy_findings
 from shoal.core.project_files.findings import repository_findings
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.schedule.proposals import Proposals
-from shoal.core.services.public_ports import exposure_findings
 from shoal.core.settings.service import ONE_OFF
 from shoal.core.standby.findings import standby_findings
 from shoal.core.status.auto_update import tag_findings
+from shoal.core.status.exposed_ports import exposure_findings
 from shoal.core.status.floating_address import address_findings
 from shoal.core.status.hidden_sites import hidden_site_findings
 from shoal.core.status.loops import MAX_OBJECTS_PER_LOOP, loop_finding, loop_findings

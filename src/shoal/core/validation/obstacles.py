@@ -14,11 +14,11 @@ from shoal.core.settings.service import DEVICES, HOME
 from shoal.core.settings.swarm import ALLOW
 from shoal.core.view import SwarmView
 from shoal.language.device_names import GPU_CLASS
-from shoal.model.deployments import Remark
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, obstacle
 
 
-def taken_ports(view: SwarmView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> Iterator[Remark]:
+def taken_ports(view: SwarmView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> Iterator[Effect]:
     """Report the ports that another service has, of the swarm or earlier in `specs`. `removed` ones don't count."""
     replaced = {spec.name for spec in specs} | set(removed)
     claims: dict[str, list[tuple[str, str]]] = {}
@@ -28,7 +28,7 @@ def taken_ports(view: SwarmView, specs: Sequence[ServiceSpec], removed: Collecti
             owners = (name for name, other in claims.get(port, ()) if "ingress" in (mode, other) and name != spec.name)
             if spec.name in replaced and (owner := next(owners, "")):
                 text = f"port {port} is already published by service {owner}; choose another port"
-                yield Remark(name=spec.name, text=text, topic="port", detail=port)
+                yield obstacle(name=spec.name, text=text, topic="port", detail=port)
             claims.setdefault(port, []).append((spec.name, mode))
 
 
@@ -41,7 +41,7 @@ def _published(spec: ServiceSpec) -> list[tuple[str, str]]:
     ]
 
 
-def missing_permissions(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
+def missing_permissions(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Effect]:
     """Report the privileges that the swarm doesn't allow, with the one command that allows them all."""
     cluster = view.cluster()
     allowed = frozenset(ALLOW.of(cluster.spec.labels)) if cluster is not None else frozenset()
@@ -53,10 +53,10 @@ def missing_permissions(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterat
                 "this swarm does not allow it (it gives containers power over their node): "
                 f"shoal swarm update --allow {words}"
             )
-            yield Remark(name=spec.name, text=f"service label {label}: {text}", topic="label", detail=label)
+            yield obstacle(name=spec.name, text=f"service label {label}: {text}", topic="label", detail=label)
 
 
-def missing_plugins(view: SwarmView, spec: ServiceSpec) -> Iterator[Remark]:
+def missing_plugins(view: SwarmView, spec: ServiceSpec) -> Iterator[Effect]:
     """Report the drivers of logs and volumes that no ready node has."""
     for kind, driver in dict.fromkeys(drivers_of(spec)):
         if text := missing_driver(view.nodes(), kind, driver):
@@ -68,17 +68,17 @@ def missing_plugins(view: SwarmView, spec: ServiceSpec) -> Iterator[Remark]:
                 and each.volume_options.driver_config.name == driver
             ]
             topic, detail = ("logging", "") if kind == "Log" else ("mount", volumes[0])
-            yield Remark(name=spec.name, text=f"{text}, or install the plugin", topic=topic, detail=detail)
+            yield obstacle(name=spec.name, text=f"{text}, or install the plugin", topic=topic, detail=detail)
 
 
-def unknown_home(view: SwarmView, spec: ServiceSpec) -> Iterator[Remark]:
+def unknown_home(view: SwarmView, spec: ServiceSpec) -> Iterator[Effect]:
     """Report a label that names no node."""
     if HOME.is_set(spec.labels) and labelled_home(spec, view) is None:
         text = (
             f'service label {HOME}: there is no node "{HOME.of(spec.labels)}"; '
             "use an id or a host name from `shoal node ls`"
         )
-        yield Remark(name=spec.name, text=text, topic="label", detail=HOME.label)
+        yield obstacle(name=spec.name, text=text, topic="label", detail=HOME.label)
 
 
 def wanted_devices(specs: Iterable[ServiceSpec]) -> set[str]:
@@ -88,7 +88,7 @@ def wanted_devices(specs: Iterable[ServiceSpec]) -> set[str]:
 
 def missing_devices(
     view: SwarmView, spec: ServiceSpec, devices_by_node: Mapping[str, Collection[str]]
-) -> Iterator[Remark]:
+) -> Iterator[Effect]:
     """Report the devices and GPUs that none of a service's nodes has, if all of these have named theirs."""
     requested = parse_privileges(spec.labels)
     nodes = [devices_by_node.get(node.id) for node in view.nodes() if may_run_on(spec, node)]
@@ -106,7 +106,7 @@ def missing_devices(
                 "describe the node's GPUs in /etc/cdi (for NVIDIA: "
                 "nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml), or remove the request"
             )
-        yield Remark(
+        yield obstacle(
             name=spec.name,
             text=f"no node where the service may run has the device {name}: {remedy}",
             topic="label",

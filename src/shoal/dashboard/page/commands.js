@@ -48,8 +48,8 @@ async function ask(action, label, values) {
   let seen = {};
   show(note(text("planning")), false);
   fetchJson(`/plans/${action}`, values).catch((error) => ({ lines: [error.message], losses: [], failed: true })).then((plan) => {
-    const { losses, basis = "" } = plan;
-    seen = { accepted: losses.join("\n"), basis };
+    const { losses, keys = [], basis = "" } = plan;
+    seen = { accepted: keys.join(" "), basis };
     const item = (line) => make("li", { class: losses.includes(line) ? "refusal" : null }, withCode(line.replace(" -> ", " → ")));
     // the command itself has the last word
     show([plan.failed && make("p", { class: "refusal" }, text("planRefused")), make("ul", { class: "effects" }, plan.lines.map(item))], true);

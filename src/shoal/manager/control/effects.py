@@ -8,7 +8,9 @@ from functools import partial
 from shoal.core.deployments import history
 from shoal.core.deployments.undoing import kind_that_holds_back
 from shoal.core.effects.comparison import Circumstances, compare
-from shoal.core.effects.harm import harmful
+from shoal.core.effects.data_facts import data_facts
+from shoal.core.effects.harm import level_of
+from shoal.core.effects.keys import salted
 from shoal.core.effects.ledger import (
     UNKNOWN_SENDER,
     Sender,
@@ -19,6 +21,7 @@ from shoal.core.effects.ledger import (
     values_from_local_files,
 )
 from shoal.core.effects.release import CONFIG, FILES, SECRET, Release, ValueKey, values_in_spec
+from shoal.core.effects.rollbacks import is_same_release, standing_rollback, undone_rollback
 from shoal.core.effects.shared_names import SharedNetwork, name_effects
 from shoal.core.losses.live import changed_by_hand, live_release
 from shoal.core.networks.kinds import is_overlay
@@ -33,7 +36,7 @@ from shoal.model.containers.project_files import sent_files
 from shoal.model.deployments import VALUE_LEDGERS
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.specs import ServiceSpec
-from shoal.model.stacks.effects import Effect, Evidence, ValueLedger, ValueOrigins
+from shoal.model.stacks.effects import Effect, Evidence, Level, ValueLedger, ValueOrigins
 from shoal.store.view import View
 
 
@@ -47,27 +50,46 @@ def effects_of_deployment(
     foreign = {key: ValueEvidence((Evidence.OF_OTHER_STACK,)) for key in values if _is_foreign(before, key, stack)}
     by_hand = changed_by_hand(before, _updates(live, wanted))
     waiting = waiting_services(after, history.services_of(after, stack))
-    known = Circumstances(values | foreign, by_hand, network_of=partial(_network, after), without_failover=waiting)
-    return compare(live, wanted, known)
+    known = Circumstances(
+        values | foreign,
+        by_hand,
+        network_of=partial(_network, after),
+        without_failover=waiting,
+        data=data_facts(before, after, live, wanted),
+        digest_key=_ledger(before, stack).digest_key,
+    )
+    return [*compare(live, wanted, known), *_effects_on_rollback(before, stack, live, wanted)]
+
+
+def _effects_on_rollback(view: View, stack: str, live: Release, wanted: Release) -> list[Effect]:
+    if not any(head.note for head in history.heads_of(view, stack)):
+        return []
+    rollback = standing_rollback(history.history_of(view, stack))
+    if rollback is None or is_same_release(live, wanted):
+        return []
+    specs = {**live.specs, **{name: change.before for name, change in rollback.changes.items()}}
+    services = [Service(id=name, spec=spec) for name, spec in specs.items() if spec is not None]
+    return [undone_rollback(rollback)] if is_same_release(_release(view, services), wanted) else []
 
 
 def effects_of_way_back(before: View, after: View, stack: str, *, is_of_hotfixes: bool = False) -> list[Effect]:
     live, wanted = _stack_release(before, stack), _stack_release(after, stack)
     by_hand = {} if is_of_hotfixes else changed_by_hand(before, _updates(live, wanted))
     values = values_from_local_files(_ledger(before, stack), live)
-    return compare(live, wanted, Circumstances(values, by_hand, (Evidence.WAY_BACK,), partial(_network, after)))
+    known = Circumstances(values, by_hand, (Evidence.WAY_BACK,), partial(_network, after))
+    return compare(live, wanted, known._replace(digest_key=_ledger(before, stack).digest_key))
 
 
 def losses_of_write(view: View, service: Service, changed: Service, evidence: tuple[str, ...] = ()) -> list[Effect]:
-    """Return the harmful effects of a write to one service."""
+    """Return the effects of a write to one service that are more than a line."""
     live, wanted = _release(view, [service]), _release(view, [changed])
     earlier = {
         key: ValueEvidence((Evidence.EARLIER,))
         for key, data in _replaced_data(view, service.spec)
         if wanted.values.get(key) == data
     }
-    known = Circumstances(earlier, evidence=evidence, network_of=partial(_network, view))
-    return harmful(compare(live, wanted, known))
+    known = Circumstances(earlier, evidence=evidence, network_of=partial(_network, view), digest_key=service.id)
+    return [effect for effect in compare(live, wanted, known) if level_of(effect) != Level.LINE]
 
 
 def effects_of_removal(after: View, removed: Collection[Service]) -> list[Effect]:
@@ -75,7 +97,8 @@ def effects_of_removal(after: View, removed: Collection[Service]) -> list[Effect
     stacks = {service.spec.labels.get(NAMESPACE_LABEL, "") for service in removed} - {""}
     kept = {service.spec.name: service.spec for stack in stacks for service in history.services_of(after, stack)}
     live = Release({service.spec.name: service.spec for service in removed})
-    return list(name_effects(live, Release(kept), partial(_network, after)))
+    effects = name_effects(live, Release(kept), partial(_network, after))
+    return salted(effects, *sorted(service.id for service in removed))
 
 
 def _network(view: View, network_id: str) -> SharedNetwork:

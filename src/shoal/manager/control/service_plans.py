@@ -335,8 +335,7 @@ def warnings_of_harm(view: View, service: Service, changed: Service, *evidence: 
 
 
 def losses_of_change(view: View, service: Service, changed: Service, *evidence: Evidence) -> list[Effect]:
-    protections = [Effect(kind=Kind.PROTECTION_ENDS, text=text) for text in ended_protections(view, service, changed)]
-    return [*protections, *losses_of_write(view, service, changed, evidence)]
+    return [*ended_protections(view, service, changed), *losses_of_write(view, service, changed, evidence)]
 
 
 def evidence_about(spec: ServiceSpec) -> tuple[Evidence, ...]:
@@ -344,10 +343,11 @@ def evidence_about(spec: ServiceSpec) -> tuple[Evidence, ...]:
     return () if is_deployment(spec, is_run=False) else (Evidence.NAMED,)
 
 
-def ended_protections(view: View, service: Service, changed: Service) -> list[str]:
-    """Return a warning for each backup and lease that a change ends."""
+def ended_protections(view: View, service: Service, changed: Service) -> list[Effect]:
+    """Return an effect for each backup and lease that a change ends."""
     of_writers = [*ended_lease(view, service, changed), *further_writers(view, service, changed)]
-    return [*ended_backups(view, service, changed), *of_writers]
+    texts = [*ended_backups(view, service, changed), *of_writers]
+    return [Effect(kind=Kind.PROTECTION_ENDS, text=text, names=(service.spec.name,)) for text in texts]
 
 
 def _undone_by_restart(view: View, service: Service, changed: Service, *, is_deployed: bool) -> list[str]:

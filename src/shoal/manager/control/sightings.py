@@ -27,8 +27,12 @@ THOROUGH_RESPONSE_SECONDS = 120.0
 STORING_SECONDS = 2.0
 
 
-async def look_before_update(store: Store, containers: RemoteContainers, specs: Iterable[ServiceSpec]) -> None:
-    services = (replace(store.view.service_named(spec.name) or Service(id=spec.name), spec=spec) for spec in specs)
+async def look_before_update(
+    store: Store, containers: RemoteContainers, specs: Iterable[ServiceSpec], replaced: Iterable[Service] = ()
+) -> None:
+    """`replaced`: the services whose mounts may go."""
+    services = [replace(store.view.service_named(spec.name) or Service(id=spec.name), spec=spec) for spec in specs]
+    services += replaced
     sources = {source for service in services for source, mount in named_mounts(service) if may_hold_data(mount)}
     await look_at_data(store, containers.request, sources)
 

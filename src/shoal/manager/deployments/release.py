@@ -11,8 +11,10 @@ from shoal.core.deployments import history
 from shoal.core.deployments.deployed_services import plan_guards
 from shoal.core.deployments.early_removals import reason_to_go_first
 from shoal.core.deployments.site_checks import with_statuses_before
+from shoal.core.effects.harm import harmful, is_harmful
+from shoal.core.effects.keys import salt_of
 from shoal.core.effects.wording import lines_to_store, summary_lines
-from shoal.core.losses.live import changed_by_hand
+from shoal.core.losses.live import changed_by_hand, live_release
 from shoal.core.services.kinds import has_clients
 from shoal.errors import Conflict, InvalidArgument
 from shoal.lib.ids import Ids
@@ -29,7 +31,7 @@ from shoal.model.base import replace
 from shoal.model.objects import Service
 from shoal.model.releases import ReleasePlan, ReleaseRequest
 from shoal.model.routes import SiteAnswer
-from shoal.model.stacks.effects import Effect, Kind
+from shoal.model.stacks.effects import Effect, Kind, caution, hint
 from shoal.store.store import Planned
 from shoal.store.view import View
 
@@ -62,11 +64,17 @@ def plan_release(view: View, sending: Sending, ids: Ids, now_ns: int) -> Planned
     """Return all writes, with the number of the deployment; 0 if none is recorded. Raises Conflict, InvalidArgument."""
     staged = _StagedRelease(view, sending, ids, now_ns, is_dry_run=False)
     if refusals := staged.entry.refusals:
-        lines = (f"{refusal.kind} {refusal.name}: {refusal.text}" for refusal in refusals)
+        lines = (f"{refusal.object_kind} {refusal.name}: {refusal.text}" for refusal in refusals)
         raise InvalidArgument("\n".join([f"{NOT_DEPLOYED}:", *lines]))
-    if set(staged.effects) != set(sending.release.shown_effects):
+    if _as_shown(staged.effects) != _as_shown(sending.release.shown_effects):
         raise Conflict(f"{NOT_DEPLOYED}, because its effects are no longer those that were shown: deploy again")
     return staged.with_record()
+
+
+def _as_shown(effects: Sequence[Effect]) -> set[tuple[object, ...]]:
+    """Cautions and hints may name the time, and need no consent."""
+    of_change = (effect for effect in effects if effect.kind not in (Kind.CAUTION, Kind.HINT))
+    return {(effect.kind, effect.service, effect.text, effect.loss, effect.evidence) for effect in of_change}
 
 
 def number_if_written(view: View, stack: str, client_id: str) -> int:
@@ -88,7 +96,7 @@ class _StagedRelease:
         # only a deployment that the leader would undo keeps services until its verdict
         self._to_prune = [each for each in pruned if release.undoes_failure and not reasons[each.spec.name]]
         self._removed = [each for each in pruned if each not in self._to_prune]
-        self._gaps = list(_gap_warnings(self._removed, reasons)) if release.undoes_failure else []
+        self._gaps = list(_gaps(self._removed, reasons)) if release.undoes_failure else []
         removed_names = [service.spec.name for service in self._removed]
         self._draft = draft_of(view, stack, release, removed_names, self._to_prune, now_ns)
 
@@ -115,8 +123,7 @@ class _StagedRelease:
         effects = effects_of_deployment(self._before, pruned.view, stack, origins, names)
         for before, after in self._updates:
             if before.spec != after.spec:
-                warnings = ended_protections(self._before, before, after)
-                effects += [Effect(kind=Kind.PROTECTION_ENDS, text=warning) for warning in warnings]
+                effects += ended_protections(self._before, before, after)
         return effects
 
     def _compared_services(self) -> list[tuple[Service, Service]]:
@@ -126,20 +133,16 @@ class _StagedRelease:
     def preview(self) -> Preview:
         view, writes, compared = self.entry.view, self._writes, self._compared_services()
         written = [spec for spec in self._sending.release.services if spec.name in writes.written]
-        of_specs = [warning for spec in written for warning in spec_warnings(view, spec)]
+        of_specs = [replace(hint(text), change=spec.name) for spec in written for text in spec_warnings(view, spec)]
         plan = ReleasePlan(
             payloads=tuple(writes.payloads),
             unchanged=tuple(writes.unchanged),
             changed_by_hand=changed_by_hand(self._before, [(before.spec, after.spec) for before, after in compared]),
             to_prune=tuple(service.spec.name for service in self._to_prune),
-            effects=tuple(self.effects),
+            effects=(*self.effects, *self._gaps, *of_specs, *writes.effects),
             refusals=tuple(self.entry.refusals),
-            warnings=(*self._gaps, *of_specs, *writes.warnings),
         )
-        forecasts = [
-            forecast_of(view, before, after, self._now_ns, writes.remarks.get(after.spec.name, ()))
-            for before, after in compared
-        ]
+        forecasts = [forecast_of(view, before, after, self._now_ns) for before, after in compared]
         return Preview(plan, forecasts)
 
     def with_record(self) -> Planned[int]:
@@ -155,6 +158,9 @@ class _StagedRelease:
 
         state = with_statuses_before(replace(record.state, actor=actor), answers)
         record = replace(record, state=state, effects=lines_to_store(summary_lines(stack, effects)))
+        live = live_release(before, stack)
+        salt = str(self._now_ns) if harmful(effects) else salt_of(live)
+        record = replace(record, shown_keys=live.shown_keys, key_salt=salt)
         if release.undoes_failure:
             entry.write(plan_guards(entry.view, self._writes.unchanged, self._now_ns))
         entry.write(plan_ledger_before_writes(before, stack, self._ids.new_hex()))
@@ -167,7 +173,7 @@ class _StagedRelease:
     def _is_news(self, effects: Sequence[Effect]) -> bool:
         """Unless it is recorded, the next deployment would be told of the same losses, or of a hotfix that is gone."""
         specs = [(before.spec, after.spec) for before, after in self._compared_services()]
-        has_effects_on_stack = any(not effect.service for effect in effects)
+        has_effects_on_stack = any(not effect.service or is_harmful(effect) for effect in effects)
         is_new = self._sending.release.provenance.is_news
         return is_new or has_effects_on_stack or bool(changed_by_hand(self._before, specs))
 
@@ -187,7 +193,7 @@ def _removals(services: Sequence[Service]) -> list[Action]:
     return [Remove(kind="service", id=service.id) for service in services]
 
 
-def _gap_warnings(removed: Sequence[Service], reasons: Mapping[str, str]) -> Iterator[str]:
+def _gaps(removed: Sequence[Service], reasons: Mapping[str, str]) -> Iterator[Effect]:
     gap = "its routes and ports don't answer until another service has them and works"
     for spec in (service.spec for service in removed if has_clients(service.spec)):
-        yield f"warning: {spec.name} is removed first, because {reasons[spec.name]}; {gap}"
+        yield caution(f"{spec.name} is removed first, because {reasons[spec.name]}; {gap}")

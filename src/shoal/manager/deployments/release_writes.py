@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from shoal.core.data.backups.coverage import ended_backups
 from shoal.core.data.volumes.reused_data import returning_data
 from shoal.core.data.volumes.writers import as_deployed
-from shoal.core.deployments.safe_updates import with_outage_notice
+from shoal.core.deployments.safe_updates import outage_advice
 from shoal.core.networks.aliases import plan_late_aliases
 from shoal.core.networks.validate import prepare_network
 from shoal.core.scaling.specs import scaling_warnings
@@ -34,10 +34,10 @@ from shoal.manager.control.service_plans import (
 )
 from shoal.model.actions import Create, Replace
 from shoal.model.base import replace
-from shoal.model.deployments import Remark
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.releases import PayloadForecast, ReleaseRequest
 from shoal.model.specs import ConfigSpec, SecretSpec, ServiceSpec
+from shoal.model.stacks.effects import Effect, caution, hint, obstacle
 from shoal.model.states import UpdateState
 from shoal.store.view import View
 
@@ -51,8 +51,7 @@ class ReleaseWrites:
     Attributes:
         written: the names of the services that are created or updated.
         unchanged: by name, the services whose write would have no effect, as they would be after it.
-        remarks: by name, what a plan says about a service's update.
-        warnings: for whoever has written the release.
+        effects: what its author may not expect of these writes.
     """
 
     def __init__(
@@ -65,8 +64,7 @@ class ReleaseWrites:
         self.payloads: list[PayloadForecast] = []
         self.written: list[str] = []
         self.unchanged: dict[str, Service] = {}
-        self.remarks: dict[str, tuple[str, ...]] = {}
-        self.warnings: list[str] = []
+        self.effects: list[Effect] = []
 
     def write_all(self) -> None:
         entry, release = self._entry, self._release
@@ -127,7 +125,7 @@ class ReleaseWrites:
                 try:
                     self._write_service(with_payload_ids(self._entry.view, spec), skips_idle=skips_idle)
                 except ShoalError as error:
-                    refusals[spec.name] = Remark(name=spec.name, text=error.message)
+                    refusals[spec.name] = obstacle(name=spec.name, text=error.message)
             if len(refusals) == len(left):
                 self._entry.refusals += refusals.values()
                 return
@@ -145,8 +143,8 @@ class ReleaseWrites:
         )
         changed = updated_service(view, service, update, self._now_ns)
         of_image = kept_image_warnings(view, service, changed, is_from_file=True)
-        self.remarks[spec.name] = (*warnings_of_update(view, service, changed), *of_image)
-        is_same = changed.spec == service.spec and auth in ("", auth_of(service.spec)) and not self.remarks[spec.name]
+        has_surprises = bool(warnings_of_update(view, service, changed) or of_image)
+        is_same = changed.spec == service.spec and auth in ("", auth_of(service.spec)) and not has_surprises
         if skips_idle and is_same and not _awaits_write(view, service):
             self.unchanged[spec.name] = changed
             return
@@ -154,14 +152,13 @@ class ReleaseWrites:
             self._check_has_image(changed.spec)
         changed = as_deployed(view, changed, self._deployment_id)
         warnings = warnings_of_update(view, service, changed, is_deployed=True)
-        changed, notices = with_outage_notice(view, service, changed)
-        warnings += [*notices, *of_image, *scaling_warnings(spec, service, changed)]
-        warnings += returning_data(view, changed, self._now_ns)
+        warnings += [*of_image, *returning_data(view, changed, self._now_ns)]
+        advice = [*outage_advice(view, service, changed), *map(hint, scaling_warnings(spec, service, changed))]
         changed = replace(changed, endpoint=without_released_ports(service, changed.spec))
         self._entry.write([Replace(object=changed), *plan_late_aliases(view, changed)])
         self.unchanged.pop(spec.name, None)
         self.written.append(spec.name)
-        self.warnings += warnings
+        self.effects += [*map(caution, warnings), *advice]
 
     def _create_service(self, spec: ServiceSpec, auth: str) -> None:
         view = self._entry.view
@@ -169,7 +166,8 @@ class ReleaseWrites:
         self._check_has_image(service.spec)
         self._entry.write([Create(object=as_deployed(view, service, self._deployment_id))])
         self.written.append(spec.name)
-        self.warnings += scaling_warnings(spec, None, service) + ended_backups(view, None, service)
+        self.effects += map(hint, scaling_warnings(spec, None, service))
+        self.effects += map(caution, ended_backups(view, None, service))
 
     def _check_has_image(self, spec: ServiceSpec) -> None:
         if not (self._is_dry_run and self._release.builds):

@@ -14,6 +14,7 @@ from shoal.core.deployments.site_checks import with_earlier_standard
 from shoal.core.deployments.transitions import verdict_so_far
 from shoal.core.deployments.verdict import present_reports
 from shoal.core.effects.by_hand import changes_by_hand
+from shoal.core.effects.keys import salted
 from shoal.core.effects.wording import lines_to_store, summary_lines
 from shoal.core.images.holders import why_it_cannot_start
 from shoal.core.services.defaults import is_replicated, replicas_of
@@ -29,7 +30,7 @@ from shoal.model.deployments import DeploymentPhase, DeploymentState, StackDeplo
 from shoal.model.objects import Secret
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import ServiceKind
-from shoal.model.stacks.effects import Effect, Kind
+from shoal.model.stacks.effects import Effect
 from shoal.store.store import Planned
 from shoal.store.view import View
 
@@ -111,7 +112,7 @@ def plan_rollback(
         is_of_hotfixes=target.is_of_hotfixes,
         after=last.number,
         release=release,
-        effects=(*effects, *_ended_protections(view, restoring)),
+        effects=tuple(salted([*effects, *_ended_protections(view, restoring)], stack, last.at_ns, release)),
     )
     return Planned(actions, _with_origin(plan, by_number.get(release, restored), now_ns))
 
@@ -120,8 +121,7 @@ def _ended_protections(view: View, restoring: Restoring) -> Iterator[Effect]:
     for step in restoring.steps:
         service, restored = view.service_named(step.name), restoring.view.service_named(step.name)
         if step.outcome == "restored" and service is not None and restored is not None:
-            for text in ended_protections(view, service, restored):
-                yield Effect(kind=Kind.PROTECTION_ENDS, text=text)
+            yield from ended_protections(view, service, restored)
 
 
 def _lost_images(view: View, restoring: Restoring) -> Iterator[str]:
@@ -204,6 +204,7 @@ def _as_rollback(
         note=f"rollback to {record.restored_number}",
         restored_number=record.restored_number,
         effects=record.effects,
+        key_salt=str(record.at_ns),
         state=replace(state, broken_before=_waiting_for_nodes(view, record.stack, now_ns)),
         # no later rollback may bring a hotfix back
         changes={} if target.is_of_hotfixes else record.changes,

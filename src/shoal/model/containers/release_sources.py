@@ -86,5 +86,5 @@ class ReleaseSources(Spec):
     contexts: dict[str, SourceFiles] = {}
     settings: SourceFiles = SourceFiles()
 
-    # of the warnings about its files, which the next deployment doesn't repeat
+    # unused, but stored releases have it
     warning_digests: tuple[str, ...] = ()

@@ -416,6 +416,11 @@ EXPOSED = Cause("exposed", kinds.EXPOSED,
     meaning="A service publishes the port of a database on all addresses, or on a public one.",
     steps=(RemedyStep("if a firewall in front of the hosts closes it:", "shoal finding accept exposed {name}"),),
     severity=RISK)
+UNGUARDED_PORT = Cause("unguarded-port", kinds.EXPOSED,
+    "service {name} publishes {ports} to everybody, past the login or the allow list of its route",
+    meaning="A published port leads to the same port of a service as a route with a login or an allow list.",
+    steps=(RemedyStep("if a firewall in front of the hosts closes it:", "shoal finding accept exposed {name}"),),
+    severity=RISK)
 SENT_REPOSITORY = Cause("sent-repository", kinds.GIT,
     "service {name} has a git repository at {paths}, and may serve its history and the token in its config",
     meaning="A mount has the project's `.git`.",

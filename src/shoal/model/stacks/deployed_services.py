@@ -52,7 +52,7 @@ class DeployedService(Struct):
     may_start_first: bool = False
     # its image has exposed ports since its first release, so these may decide the order of its updates
     began_with_image_ports: bool = False
-    # a deployment has said that its updates cost requests
+    # unused, but stored services have it
     knows_of_outage: bool = False
 
 

@@ -1,4 +1,4 @@
-"""What a change of a stack does to production, in the user's terms. See docs/adr/0019-one-plan.md.
+"""All that a command says about a change. See docs/adr/0030-all-that-a-command-says-is-an-effect.md.
 
 Kinds and evidence travel as plain strings, so that a client can show those of a later manager.
 """
@@ -13,16 +13,34 @@ from shoal.model.base import Spec, Struct
 CI_SENDER = "ci"
 
 
+class Level(StrEnum):
+    # said whenever it holds
+    LINE = "line"
+    # said once
+    ADVICE = "advice"
+    # a person is asked, and a script needs its key
+    HARM = "harm"
+    REFUSAL = "refusal"
+
+
 class Kind(StrEnum):
     # what no row of the table of harm is about, such as a new image or a new address
     OTHER = "other"
+    # a line that is a sentence of its own, about something that the user may not expect
+    CAUTION = "caution"
+    # advice about what the files say, which every deployment finds again while it holds
+    SETTING = "setting"
+    # other advice
+    HINT = "hint"
+    # no flag gets past it
+    OBSTACLE = "obstacle"
     # of a route; a published port only gets a line
     ADDRESS_GOES = "address-goes"
     DATABASE_OPENS = "database-opens"
     # on a network that services of other stacks are on
     SHARED_NAME_GOES = "shared-name-goes"
     LOGIN_GOES = "login-goes"
-    # an allow list, a backup or a lease
+    # an allow list, a backup or a lease; or a port opens beside a route
     PROTECTION_ENDS = "protection-ends"
     MAINTENANCE_ENDS = "maintenance-ends"
     DATA_MOUNT_GOES = "data-mount-goes"
@@ -36,10 +54,12 @@ class Kind(StrEnum):
     VARIABLE_GOES = "variable-goes"
     # the files use one that has neither a value nor a default
     VARIABLE_IS_UNSET = "variable-is-unset"
+    # a file that git ignores, or the shell, overrides what the commit or the swarm says
     IGNORED_OVERRIDE = "ignored-override"
     COMPARISON_FAILS = "comparison-fails"
     SECRET_CHANGES = "secret-changes"  # noqa: S105
     CONFIG_CHANGES = "config-changes"
+    # a rollback is one too
     CHANGE_BY_HAND_GOES = "change-by-hand-goes"
     # the live release had a file, a value or a choice that this checkout lacks
     INPUT_IS_LACKING = "input-is-lacking"
@@ -56,11 +76,21 @@ class Evidence(StrEnum):
     SET_HERE = "set-here"
     SET_ELSEWHERE = "set-elsewhere"
     SET_BY_HAND = "set-by-hand"
+    # a job of CI has set the variable, and another one leaves it out
+    DROPPED_BY_CI = "dropped-by-ci"
     OF_OTHER_STACK = "of-other-stack"
     # the stack has had the new value before
     EARLIER = "earlier"
     # it has never had it, and a job of CI brings it
     NEW_FROM_CI = "new-from-ci"
+    # the new value is so short that it is no password
+    SHORT = "short"
+    # of the program on some data: only its command changes, or only the patch release of PostgreSQL
+    SAME_IMAGE = "same-image"
+    SAME_DATA_FORMAT = "same-data-format"
+    # of a mount that goes: its nodes have seen nothing in it, or its service goes and nothing needs its files
+    UNWRITTEN = "unwritten"
+    UNCLAIMED = "unclaimed"
     # about the command: it is a rollback, or it names the setting that it changes
     WAY_BACK = "way-back"
     NAMED = "named"
@@ -70,11 +100,29 @@ class Evidence(StrEnum):
     UNDO_REMOVES_SERVICE = "undo-removes-service"
 
 
-class Effect(Spec):
-    """It has names, and never a value.
+class Place(Spec):
+    """Where a file says something. `path`: its keys, such as `services.web.ports[0]`. What is unknown is empty."""
 
-    `text`: for the summary, after the name of its `service` if it has one. `loss` continues the words "production
-    loses", in case the effect is harmful; without it, `text` is the whole warning. `names`: of the values that change.
+    file: str = ""
+    line: int = 0
+    path: str = ""
+
+    @property
+    def text(self) -> str:
+        line = f"{self.file}:{self.line}" if self.file and self.line else self.file
+        return ": ".join(filter(None, (line, self.path)))
+
+
+class Effect(Spec):
+    """It has names, and never a value. `core/effects/harm.py` gives it its level, and `keys.py` its key.
+
+    Attributes:
+        text: for the summary, after the name of its `service` if it has one.
+        loss: continues the words "production loses", in case it is harmful. Without it, `text` is the whole warning.
+        names: of the values, addresses or volumes that change.
+        change: tells this change from another one with the same words. It only enters the key.
+        object_kind, name: the object that a sentence is about.
+        topic, detail: its setting, by which the command finds the `place`; see `compose/places.py`.
     """
 
     text: str
@@ -84,6 +132,28 @@ class Effect(Spec):
     remedy: str = ""
     evidence: tuple[str, ...] = ()
     names: tuple[str, ...] = ()
+    change: str = ""
+    object_kind: str = "service"
+    name: str = ""
+    topic: str = ""
+    detail: str = ""
+    place: Place = Place()
+
+
+def obstacle(name: str, text: str, topic: str = "", detail: str = "", object_kind: str = "service") -> Effect:
+    return Effect(kind=Kind.OBSTACLE, text=text, object_kind=object_kind, name=name, topic=topic, detail=detail)
+
+
+def caution(text: str, name: str = "", topic: str = "", detail: str = "", object_kind: str = "service") -> Effect:
+    return Effect(kind=Kind.CAUTION, text=text, object_kind=object_kind, name=name, topic=topic, detail=detail)
+
+
+def hint(text: str, name: str = "", topic: str = "", detail: str = "", object_kind: str = "service") -> Effect:
+    return Effect(kind=Kind.HINT, text=text, object_kind=object_kind, name=name, topic=topic, detail=detail)
+
+
+def file_advice(text: str, file: str = "", line: int = 0, path: str = "") -> Effect:
+    return Effect(kind=Kind.SETTING, text=text, place=Place(file=file, line=line, path=path))
 
 
 class RemovalPlan(Spec):

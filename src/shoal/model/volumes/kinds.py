@@ -22,8 +22,10 @@ class Sighting(Struct):
         server_directory: has the files of a database server.
         database_file: of a database without a server, such as SQLite.
         has_lasting_lock: a task has held one lock for several seconds.
+        is_unwritten: it is there, and has nothing in it.
     """
 
     server_directory: bytes = b""
     database_file: bytes = b""
     has_lasting_lock: bool = False
+    is_unwritten: bool = False

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from shoal.cli.deployments.effects.shell_overrides import shell_overrides
 from shoal.cli.deployments.effects.unset_variables import unset_effects, unset_uses
-from shoal.cli.deployments.ports import database_effects
+from shoal.cli.deployments.ports import port_effects
 from shoal.cli.stacks.git.checkout import ask_git, resolved, unanswered_commands
 from shoal.cli.stacks.losses.outcome import ComparisonOutcome, failed_comparison
 from shoal.cli.stacks.options import ProjectSelection
@@ -29,8 +30,9 @@ def with_own_checks(
     blank_before = live.sources.blank_variables if live.sources is not None else ()
     effects = [
         *_ignored_overrides(project, live),
+        *shell_overrides(project),
         *unset_effects(project, uses, blank_before, desired, current),
-        *database_effects(current, desired),
+        *port_effects(current, desired),
     ]
     if live.number and (commands := unanswered_commands(resolved(project.directory))):
         effects.append(failed_comparison(f"`git {commands[0]}` gave no answer"))
@@ -52,4 +54,5 @@ def _ignored_overrides(project: Project, live: LiveRelease) -> Iterator[Effect]:
                 kind=Kind.IGNORED_OVERRIDE,
                 text=f"{name} is merged, although git ignores it",
                 remedy=f"leave it out with -c {first}, or name both files with -c or as COMPOSE_FILE",
+                names=(name,),
             )

@@ -11,31 +11,30 @@ from shoal.cli.dry_runs import print_lines
 from shoal.cli.services.stop_order import await_removed, in_stop_order
 from shoal.cli.session import fail_with
 from shoal.client.connection import Client, UnknownRequest
-from shoal.core.effects.harm import is_harmful
-from shoal.lib.json_types import Json
+from shoal.core.effects.harm import harmful
+from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.stacks.effects import Effect, RemovalPlan
 
 NOTHING_REMOVED = "nothing was removed"
 
 
-def check_removal(client: Client, ids: Mapping[str, Sequence[str]], *, accepts_losses: bool) -> None:
+def check_removal(client: Client, ids: Mapping[str, Sequence[str]], given: ReadOnlyJson) -> None:
     """Raise ShoalError if any of these objects, given by kind, can't go, or if nobody accepts the harm."""
     try:
         effects = _effects_of_removal(client, ids)
     except UnknownRequest:
         # Docker
         return
-    Consent(is_given=accepts_losses).obtain(effects, "Remove anyway?", NOTHING_REMOVED)
+    Consent(given).obtain(harmful(effects), "Remove anyway?", NOTHING_REMOVED)
 
 
 def print_removal(
-    client: Client, ids: Mapping[str, Sequence[str]], names: Mapping[str, Iterable[str]], *, accepts_losses: bool
+    client: Client, ids: Mapping[str, Sequence[str]], names: Mapping[str, Iterable[str]], given: ReadOnlyJson
 ) -> None:
     """Print the dry run. Raises ShoalError if a script would be refused. `names`: by kind, like `ids`."""
     effects = _effects_of_removal(client, ids)
     print_lines(f"Would remove {kind} {name}." for kind, of_kind in names.items() for name in of_kind)
-    print_lines(f"{effect.text}." for effect in effects if not is_harmful(effect))
-    Consent(is_given=accepts_losses, is_dry_run=True).obtain(effects, "", "nothing would be removed")
+    Consent(given, is_dry_run=True).obtain(effects, "", "nothing would be removed")
 
 
 def _effects_of_removal(client: Client, ids: Mapping[str, Sequence[str]]) -> Sequence[Effect]:

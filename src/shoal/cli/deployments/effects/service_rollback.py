@@ -9,12 +9,13 @@ from shoal.cli.services.sending import print_warnings
 from shoal.client.connection import Client, UnknownRequest
 from shoal.core.effects.harm import harmful
 from shoal.core.effects.wording import warning_text
+from shoal.lib.json_types import ReadOnlyJson
 from shoal.model.stacks.effects import Effect
 
 
-def check_rollback(client: Client, service: str, revision: int | None, *, accepts_losses: bool) -> None:
+def check_rollback(client: Client, service: str, revision: int | None, given: ReadOnlyJson) -> None:
     """Raise ShoalError unless the harm is accepted. The answer to the write warns of it in any case."""
-    if accepts_losses:
+    if given["accept_losses"]:
         return
     try:
         forecast = client.get(f"/shoal/services/{service}/rollback", {"to": revision})
@@ -22,16 +23,16 @@ def check_rollback(client: Client, service: str, revision: int | None, *, accept
         # Docker
         return
     losses = msgspec.convert(forecast.get("Losses", ()), list[Effect])
-    Consent(is_given=False).obtain(losses, "Roll back anyway?", "nothing was rolled back")
+    Consent(given).obtain(harmful(losses), "Roll back anyway?", "nothing was rolled back")
 
 
-def print_rollback(client: Client, service: str, revision: int | None, *, accepts_losses: bool) -> None:
+def print_rollback(client: Client, service: str, revision: int | None, given: ReadOnlyJson) -> None:
     """Print the dry run. Raises ShoalError if a script would be refused."""
     from shoal.cli.services.forecast import print_forecast
 
     forecast = client.get(f"/shoal/services/{service}/rollback", {"to": revision})
     print_forecast(client, forecast)
     losses = msgspec.convert(forecast.get("Losses", ()), list[Effect])
-    told_below = set(map(warning_text, harmful(losses)))
+    told_below = set(map(warning_text, losses))
     print_warnings({"Warnings": [each for each in forecast["Warnings"] if each not in told_below]})
-    Consent(is_given=accepts_losses, is_dry_run=True).obtain(losses, "", "nothing would be rolled back")
+    Consent(given, is_dry_run=True).obtain(losses, "", "nothing would be rolled back")

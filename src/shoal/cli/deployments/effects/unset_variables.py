@@ -82,12 +82,14 @@ def unset_effects(
             kind=Kind.VARIABLE_IS_UNSET,
             text=f"{listed_names(names)} {'is' if len(names) == 1 else 'are'} not set, and would be blank",
             remedy=f"{where}, or write ${{{min(names)}:-}} if it may be blank",
+            names=tuple(names),
         )
     if values := [containing[name] for name in new if containing[name]]:
         yield Effect(
             kind=Kind.VARIABLE_IS_UNSET,
             text=f"the value of {listed_names(values)} lacks a part, which a dollar sign makes an unset variable",
             remedy="set that variable, or put the value into single quotes",
+            names=tuple(values),
         )
 
 

@@ -39,9 +39,9 @@ from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_host_interface, is_within
 from shoal.model.backups import BACKUPS, slot_key
 from shoal.model.base import Spec, Struct
-from shoal.model.deployments import Remark
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, caution, hint, obstacle
 from shoal.model.volumes.standby import NODE_POOLS
 
 
@@ -75,7 +75,7 @@ class Folders:
     Attributes:
         services: the result for each service, by name.
         obstacles: what prevents the deployment.
-        warnings: what doesn't.
+        advice: what doesn't.
     """
 
     def __init__(
@@ -90,8 +90,8 @@ class Folders:
         self._homes = Homes(view)
         self._creatable = frozenset(survey.creatable)
         self.services: dict[str, ServiceFolders] = {}
-        self.obstacles: list[Remark] = []
-        self.warnings: list[Remark] = []
+        self.obstacles: list[Effect] = []
+        self.advice: list[Effect] = []
         companions = Companions(view, self._homes)
         self._data_node_ids = companions.data_nodes(stack_label(specs[0])) if specs else []
         self._proxy_node_ids = companions.proxy_nodes() if any(map(is_site, specs)) else []
@@ -322,12 +322,12 @@ class Folders:
                 self._warn(spec, f"{path} doesn't exist yet; the service starts once another has written it", path)
             # a folder that is only missing because its service has no home is no obstacle of its own
             elif self._holders(path) or path not in self._creatable:
-                self.obstacles.append(_remark(spec, self._missing_path_text(path, home_id), path))
+                self.obstacles.append(_obstacle(spec, self._missing_path_text(path, home_id), path))
         elsewhere = [path for path in paths if path not in missing and not self._is_everywhere(path)]
         if not any(self._found[node_id].issuperset(elsewhere) for node_id in node_ids):
             places = "; ".join(f"{path} is on {self._names(self._holders(path))}" for path in elsewhere)
             self.obstacles.append(
-                _remark(spec, f"no node has all of its mounts: {places}; copy them to one node", elsewhere[0])
+                _obstacle(spec, f"no node has all of its mounts: {places}; copy them to one node", elsewhere[0])
             )
 
     def _missing_path_text(self, path: str, home_id: str) -> str:
@@ -367,7 +367,7 @@ class Folders:
                     "which doesn't answer and where the service may not run: copy it to another node, "
                     "or remove that one from the swarm"
                 )
-                self.obstacles.append(_remark(spec, text, path))
+                self.obstacles.append(_obstacle(spec, text, path))
             elif silent:
                 self._warn(
                     spec, f"{path} is created empty; {self._names(silent)} can't be asked for an existing one", path
@@ -395,7 +395,7 @@ class Folders:
                 f"to use several nodes, keep these files in object or network storage, or set the label "
                 f"{STATEFUL}=false for a separate copy on each node"
             )
-            self.warnings.append(Remark(name=spec.name, text=text, topic="mount", detail=name, is_advice=True))
+            self.advice.append(hint(text, spec.name, "mount", name))
 
     def _warn_of_split_volumes(self, spec: ServiceSpec) -> None:
         """Say that replicas on several nodes won't see what another service has in the same volume."""
@@ -415,7 +415,7 @@ class Folders:
             )
 
     def _warn(self, spec: ServiceSpec, text: str, source: str = "") -> None:
-        self.warnings.append(_remark(spec, text, source))
+        self.advice.append(caution(text, spec.name, "mount" if source else "", source))
 
     def _allowed(self, group: Sequence[ServiceSpec]) -> list[str]:
         """Return the nodes on which all of these services may run, whatever their state."""
@@ -465,5 +465,5 @@ class Folders:
         return [path for path in created_paths(self._deployed_spec(spec)) if path in self._creatable]
 
 
-def _remark(spec: ServiceSpec, text: str, source: str) -> Remark:
-    return Remark(name=spec.name, text=text, topic="mount" if source else "", detail=source)
+def _obstacle(spec: ServiceSpec, text: str, source: str) -> Effect:
+    return obstacle(name=spec.name, text=text, topic="mount" if source else "", detail=source)

@@ -22,9 +22,9 @@ from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
-from shoal.model.deployments import Remark
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, obstacle
 from shoal.model.volumes.kinds import VolumeKind
 
 OVERLAP_RISK = "this service starts a new task before the old one stops, so both will write to its volume for a while"
@@ -35,11 +35,11 @@ OVERLAP_REMEDY = (
 
 def check_overlap(view: SwarmView, spec: ServiceSpec) -> None:
     """Raises InvalidArgument."""
-    for obstacle in overlap_obstacles(view, [spec]):
-        raise InvalidArgument(f"service {spec.name}: {obstacle.text}")
+    for refusal in overlap_obstacles(view, [spec]):
+        raise InvalidArgument(f"service {spec.name}: {refusal.text}")
 
 
-def overlap_obstacles(view: SwarmView, specs: Sequence[ServiceSpec], *, is_deployed: bool = False) -> Iterator[Remark]:
+def overlap_obstacles(view: SwarmView, specs: Sequence[ServiceSpec], *, is_deployed: bool = False) -> Iterator[Effect]:
     """Yield what would put two tasks on one database. What a service has already doesn't keep it from other changes."""
     kinds = VolumeKinds(view, specs)
     for spec in specs:
@@ -56,16 +56,16 @@ def overlap_obstacles(view: SwarmView, specs: Sequence[ServiceSpec], *, is_deplo
                 text = (
                     f"{holds}, and with {_overlap_setting(spec)} two tasks would write to it: use the order stop-first"
                 )
-                yield Remark(name=spec.name, text=f"{text} in updates and rollbacks{otherwise}")
+                yield obstacle(name=spec.name, text=f"{text} in updates and rollbacks{otherwise}")
             elif not _gains_writers(stored, spec, source):
                 continue
             elif is_unnamed(mount):
                 text = f"{mount.target} holds a database, and further replicas would answer with empty ones"
                 remedy = f"keep one replica, or list that path in the label {REPLACEABLE} if it is a cache"
-                yield Remark(name=spec.name, text=f"{text}: {remedy}")
+                yield obstacle(name=spec.name, text=f"{text}: {remedy}")
             elif kinds.is_shared_by_replicas(spec, mount, is_deployed=is_deployed):
                 text = f"{holds}, and several replicas would write to it: keep one replica, or give each its own volume"
-                yield Remark(
+                yield obstacle(
                     name=spec.name,
                     text=f"{text} with {{{{.Task.Slot}}}} in the name{otherwise}",
                     topic="mount",
@@ -116,11 +116,11 @@ def _gains_writers(stored: Service | None, spec: ServiceSpec, source: str) -> bo
     return begins_autoscaling or replicas_of(spec) > replicas_of(stored.spec)
 
 
-def _unknown_mounts(spec: ServiceSpec) -> Iterator[Remark]:
+def _unknown_mounts(spec: ServiceSpec) -> Iterator[Effect]:
     """A misspelt name would leave its volume with another kind than its owner believes."""
     stated = [name for name, _ in VOLUME_KIND.of(spec.labels) if name != "all"]
     known = {name for mount in all_mounts(spec) for name in names_of_mount(spec, mount)} if stated else set()
     for name in stated:
         if name not in known:
             text = f"{VOLUME_KIND}: the service doesn't mount {name}: name one of its volumes or mount points"
-            yield Remark(name=spec.name, text=text, topic="label", detail=VOLUME_KIND.label)
+            yield obstacle(name=spec.name, text=text, topic="label", detail=VOLUME_KIND.label)

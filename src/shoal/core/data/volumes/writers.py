@@ -47,9 +47,9 @@ from shoal.core.view import SwarmView
 from shoal.language.host_paths import mount_point
 from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import ContainerSpec, Mount
-from shoal.model.deployments import Remark
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, obstacle
 from shoal.model.status.waits import Wait, WaitKind
 
 # wider than `is_database_server`, since a wrong guess here only makes a service wait
@@ -94,7 +94,7 @@ def as_deployed(view: SwarmView, service: Service, deployment_id: str) -> Servic
     return replace(service, partner_ids=tuple(sorted(partners)))
 
 
-def second_writers(view: SwarmView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> Iterator[Remark]:
+def second_writers(view: SwarmView, specs: Sequence[ServiceSpec], removed: Collection[str]) -> Iterator[Effect]:
     """Yield an obstacle for each service of a stack that would wait for one which the deployment leaves running."""
     deployed = {*removed, *(spec.name for spec in specs)}
     left_running = (service for service in view.services() if service.spec.name not in deployed)
@@ -109,7 +109,7 @@ def second_writers(view: SwarmView, specs: Sequence[ServiceSpec], removed: Colle
                 removal = f"docker service rm {other.name}"
                 if stack_label(other) == stack_label(spec):
                     removal = "deploy with --prune"
-                yield Remark(
+                yield obstacle(
                     name=spec.name,
                     text=f"service {other.name}, which is not in this file, writes to {source_text(rival.source)} too, "
                     f"and two writers can ruin the data: if this service replaces it, {removal}, which keeps the data; "

@@ -7,6 +7,7 @@ from functools import partial
 
 from shoal.core.dry_runs.addresses import lost_addresses
 from shoal.core.dry_runs.files import file_effects
+from shoal.core.effects.keys import salted
 from shoal.core.effects.release import Release
 from shoal.core.orchestrate import global_, replicated
 from shoal.core.orchestrate.rollout_requests import present_tasks
@@ -27,7 +28,6 @@ from shoal.manager.control.service_plans import (
 from shoal.manager.control.spec_warnings import spec_warnings
 from shoal.model.actions import Create, PatchTask, Replace
 from shoal.model.base import Struct, replace
-from shoal.model.deployments import Remark
 from shoal.model.objects import Node, Service, Task, node_name
 from shoal.model.rollouts import SlotKey
 from shoal.model.specs import ServiceSpec
@@ -61,7 +61,7 @@ class ServiceForecast(Struct):
 
 def forecast_services(
     view: View, specs: Sequence[ServiceSpec], now_ns: int
-) -> tuple[list[ServiceForecast], list[Remark]]:
+) -> tuple[list[ServiceForecast], list[Effect]]:
     """Return what writing these specs one by one would do to the existing services, and the refusals."""
     stage, forecasts = Stage(view, now_ns), []
     for named in specs:
@@ -88,7 +88,9 @@ def forecast_rollback(view: View, service: Service, spec_version: int | None, no
     else:
         changed, warnings = requested_return(stage.view, service, spec_version, now_ns)
     stage.apply([Replace(object=changed)])
-    losses = tuple(losses_of_change(view, service, changed, Evidence.WAY_BACK))
+    losses = tuple(
+        salted(losses_of_change(view, service, changed, Evidence.WAY_BACK), service.id, service.spec_version)
+    )
     warnings = spec_warnings(stage.view, changed.spec) + warnings
     forecast = forecast_of(stage.view, service, changed, now_ns, tuple(warnings))
     return replace(_with_effects(stage.view, changed, forecast), losses=losses)
@@ -105,7 +107,9 @@ def _with_effects(view: View, after: Service, forecast: ServiceForecast) -> Serv
     return replace(forecast, effects=tuple(effects), is_run=forecast.is_run or starts_run)
 
 
-def forecast_of(view: View, before: Service, after: Service, now_ns: int, warnings: tuple[str, ...]) -> ServiceForecast:
+def forecast_of(
+    view: View, before: Service, after: Service, now_ns: int, warnings: tuple[str, ...] = ()
+) -> ServiceForecast:
     """`view`: the store after the write."""
     used = versions_of(view, before.spec)
     changed = {

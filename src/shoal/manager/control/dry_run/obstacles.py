@@ -14,6 +14,7 @@ from shoal.core.data.volumes.sharing import bound_paths
 from shoal.core.data.volumes.writers import second_writers
 from shoal.core.deployments.folder_versions import has_other_files
 from shoal.core.deployments.migrations import completed_runs
+from shoal.core.deployments.undoing import kind_that_holds_back
 from shoal.core.networks.changes import Difference, network_changes
 from shoal.core.networks.encryption import with_encryption
 from shoal.core.networks.keys import is_encrypted
@@ -22,8 +23,9 @@ from shoal.core.networks.validate import prepare_network
 from shoal.core.placement.nodes import survey
 from shoal.core.routes.admission import taken_routes
 from shoal.core.schedule.fit import Fit, plan_fit, release_tasks
+from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.settings.service import DEVICES
-from shoal.core.status.hidden_sites import proxy_remarks
+from shoal.core.status.hidden_sites import proxy_advice
 from shoal.core.tasks.container_config import check_placeholders
 from shoal.core.validation.obstacles import (
     missing_devices,
@@ -45,11 +47,12 @@ from shoal.manager.lookup import require_cluster
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.model.base import Spec, replace
 from shoal.model.containers.volume import Volume
-from shoal.model.deployments import Remark
 from shoal.model.objects import Network, Node, Service
 from shoal.model.relay import PathsFound
 from shoal.model.requests import StackCheckRequest
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, caution, hint, obstacle
+from shoal.model.volumes.kinds import VolumeKind
 from shoal.store.view import View
 
 
@@ -57,8 +60,8 @@ class StackCheck(Spec):
     """The result."""
 
     folders: tuple[ServiceFolders, ...]
-    obstacles: tuple[Remark, ...]
-    warnings: tuple[Remark, ...]
+    obstacles: tuple[Effect, ...]
+    warnings: tuple[Effect, ...]
     fits: tuple[Fit, ...]
     # the sources of bind mounts that none of the nodes has that have answered
     missing_paths: tuple[str, ...]
@@ -70,6 +73,8 @@ class StackCheck(Spec):
     completed_runs: dict[str, str] = {}
     # a folder has other files than its services name, so even an unchanged deployment must be recorded
     has_other_files: bool = False
+    # the stack's live services that work on a database's files
+    databases: tuple[str, ...] = ()
 
 
 async def check_stack(
@@ -91,33 +96,49 @@ async def check_stack(
     of_plugins = {volume.name for volume in existing if volume.driver != LOCAL_DRIVER}
     protections = await PLANNING_THREADS.run(default_protections, view, valid, request.removed, of_plugins)
     completed = await PLANNING_THREADS.run(completed_runs, view, valid)
-    check = replace(check, default_leases=tuple(protections), completed_runs=completed)
+    databases = await PLANNING_THREADS.run(_live_databases, view, request)
+    check = replace(check, default_leases=tuple(protections), completed_runs=completed, databases=databases)
     return replace(check, obstacles=(*invalid, *obstacles, *check.obstacles), warnings=(*check.warnings, *warnings))
 
 
-def _split_invalid(view: View, specs: Sequence[ServiceSpec]) -> tuple[list[ServiceSpec], list[Remark]]:
+def live_services(view: View, request: StackCheckRequest) -> list[Service]:
+    """Return the services that a stack's deployment replaces or removes."""
+    names = (*(spec.name for spec in request.services), *request.removed)
+    return list(filter(None, map(view.service_named, names)))
+
+
+def _live_databases(view: View, request: StackCheckRequest) -> tuple[str, ...]:
+    servers = (service for service in live_services(view, request) if not is_meant_to_end(service))
+    return tuple(each.spec.name for each in servers if kind_that_holds_back(view, each) == VolumeKind.DATABASE)
+
+
+def _split_invalid(view: View, specs: Sequence[ServiceSpec]) -> tuple[list[ServiceSpec], list[Effect]]:
     valid, invalid = [], []
     for spec in specs:
         try:
             prepared = _check_alone(view, spec)
             valid.append(replace(spec, mode=prepared.mode, endpoint_spec=prepared.endpoint_spec))
         except ShoalError as error:
-            invalid.append(Remark(name=spec.name, text=error.message))
+            invalid.append(obstacle(name=spec.name, text=error.message))
     return valid, invalid
 
 
 def _judge_changes(
     view: View, request: StackCheckRequest, volumes: Mapping[str, Sequence[Volume]]
-) -> tuple[list[Remark], list[Remark]]:
+) -> tuple[list[Effect], list[Effect]]:
     """Return the obstacles and the warnings about networks, volumes and sites that exist already."""
-    obstacles: list[Remark] = []
-    warnings = list(proxy_remarks(view, request.services))
+    obstacles: list[Effect] = []
+    warnings = list(proxy_advice(view, request.services))
     for name, difference in _changed_networks(view, request):
-        remark = Remark(kind="network", name=name, text=difference.text, is_advice=not difference.is_refused)
-        (obstacles if difference.is_refused else warnings).append(remark)
+        if difference.is_refused:
+            obstacles.append(obstacle(name, difference.text, object_kind="network"))
+        else:
+            warnings.append(hint(difference.text, name, object_kind="network"))
     for conflict in volume_conflicts(view, request.services, volumes):
-        remark = Remark(kind="volume", name=conflict.volume, text=conflict.text)
-        (obstacles if conflict.is_refused else warnings).append(remark)
+        if conflict.is_refused:
+            obstacles.append(obstacle(conflict.volume, conflict.text, object_kind="volume"))
+        else:
+            warnings.append(caution(conflict.text, conflict.volume, object_kind="volume"))
     return obstacles, warnings
 
 
@@ -201,33 +222,33 @@ def _judge(
     return StackCheck(
         folders=tuple(folders.services.values()),
         obstacles=tuple(obstacles),
-        warnings=tuple(folders.warnings),
+        warnings=tuple(folders.advice),
         fits=tuple(plan_fit(homed, infos, view, encrypted)),
         missing_paths=tuple(sorted({path for spec in specs for path in bound_paths(spec)}.difference(*found.values()))),
         has_other_files=has_other_files(view, specs),
     )
 
 
-def _of_service(view: View, spec: ServiceSpec) -> Iterator[Remark]:
+def _of_service(view: View, spec: ServiceSpec) -> Iterator[Effect]:
     for topic, check in (("mode", _check_replacement), ("port", check_has_ingress)):
         try:
             check(view, spec)
         except ShoalError as error:
-            yield Remark(name=spec.name, text=error.message, topic=topic)
+            yield obstacle(name=spec.name, text=error.message, topic=topic)
 
 
-def _of_tasks(view: View, spec: ServiceSpec) -> Iterator[Remark]:
+def _of_tasks(view: View, spec: ServiceSpec) -> Iterator[Effect]:
     stored = view.by_name(Service, spec.name)
     try:
         check_runnable(view, _check_alone(view, spec), stored.spec if stored is not None else None)
     except ShoalError as error:
-        yield Remark(name=spec.name, text=error.message)
+        yield obstacle(name=spec.name, text=error.message)
 
 
-def _of_networks(view: View, request: StackCheckRequest) -> Iterator[Remark]:
+def _of_networks(view: View, request: StackCheckRequest) -> Iterator[Effect]:
     for spec in request.networks:
         try:
             if view.by_name(Network, spec.name) is None:
                 with_allocation(view, Network(id=spec.name, spec=prepare_network(spec)))
         except ShoalError as error:
-            yield Remark(kind="network", name=spec.name, text=error.message)
+            yield obstacle(object_kind="network", name=spec.name, text=error.message)

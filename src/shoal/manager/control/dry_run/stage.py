@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from shoal.errors import ShoalError
 from shoal.model.actions import Action, LogEntry, Replace
 from shoal.model.base import replace
-from shoal.model.deployments import Remark
+from shoal.model.stacks.effects import Effect, obstacle
 from shoal.store.apply import apply_entry
 from shoal.store.events import EventRing
 from shoal.store.view import View
@@ -25,7 +25,7 @@ class Stage:
         self._now_ns = now_ns
         self._index = _FIRST_INDEX
         self.view = View(self._tables, EventRing())
-        self.refusals: list[Remark] = []
+        self.refusals: list[Effect] = []
 
     @contextlib.contextmanager
     def refusable(self, kind: str, name: str) -> Iterator[None]:
@@ -33,7 +33,7 @@ class Stage:
         try:
             yield
         except ShoalError as error:
-            self.refusals.append(Remark(kind=kind, name=name, text=error.message))
+            self.refusals.append(obstacle(object_kind=kind, name=name, text=error.message))
 
     def apply(self, actions: Iterable[Action]) -> None:
         self._index += 1

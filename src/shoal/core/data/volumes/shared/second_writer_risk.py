@@ -35,10 +35,10 @@ from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.containers.spec import Mount
-from shoal.model.deployments import Remark
 from shoal.model.findings import causes
 from shoal.model.objects import Service
 from shoal.model.specs import ServiceSpec
+from shoal.model.stacks.effects import Effect, obstacle
 from shoal.model.status.finding import Finding
 
 
@@ -118,7 +118,7 @@ def further_writers(view: SwarmView, service: Service, changed: Service) -> list
     ]
 
 
-def writers_of_other_stacks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Remark]:
+def writers_of_other_stacks(view: SwarmView, specs: Sequence[ServiceSpec]) -> Iterator[Effect]:
     """Yield an obstacle for each server that would begin to write to the files of another stack's protected one."""
     protected = [other.spec for other in view.services() if _is_protected(other.spec)]
     if not protected:
@@ -138,7 +138,7 @@ def writers_of_other_stacks(view: SwarmView, specs: Sequence[ServiceSpec]) -> It
                     f'them: give it other storage, or if both are meant to write, add {SHARED_DATA}: "true" to '
                     "deploy.labels"
                 )
-                yield Remark(name=spec.name, text=text, topic="mount", detail=common[0])
+                yield obstacle(name=spec.name, text=text, topic="mount", detail=common[0])
 
 
 def _is_protected(spec: ServiceSpec) -> bool:

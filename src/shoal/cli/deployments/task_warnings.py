@@ -2,28 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from functools import partial
 
-import click
-
+from shoal.cli.deployments.effects.report import Report
 from shoal.cli.deployments.task_logs import recipe_notes
-from shoal.cli.deployments.wording import warnings_of
+from shoal.cli.deployments.wording import cautions_of
+from shoal.cli.effects import print_effects
 from shoal.cli.stacks.recipes import role_of
 from shoal.client.connection import Client
 from shoal.client.parallel import in_parallel
 from shoal.compose.recipes.postgres import APPLY
+from shoal.core.effects.keys import digest_of
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
-from shoal.lib.safe_text import printable_line
+from shoal.model.stacks.effects import caution
 
 
-def print_warnings(stack: str, deployment: Json, members: Collection[str] = ()) -> None:
-    for warning in warnings_of(stack, deployment, members):
-        click.echo(f"warning: {printable_line(warning)}", err=True)
+def print_warnings(deployment: Json) -> None:
+    print_effects(cautions_of(deployment))
 
 
-def remarks_of_tasks(client: Client, stack: str, written: Mapping[str, ReadOnlyJson], deployment: Json) -> list[str]:
+def new_risks(report: Report, found: Mapping[str, list[Json]]) -> list[Json]:
+    """A risk stays in `status`, so a deployment shows it only once."""
+    return [risk for risk in found["Risks"] if report.is_news(f"risk:{digest_of(risk['Kind'], risk['Subject'])}")]
+
+
+def notes_of_tasks(client: Client, stack: str, written: Mapping[str, ReadOnlyJson], deployment: Json) -> list[str]:
     """Print the warnings of the running tasks of these services, and return the notes of recipes."""
     if not written:
         return []
@@ -39,8 +44,7 @@ def remarks_of_tasks(client: Client, stack: str, written: Mapping[str, ReadOnlyJ
         completed = [task for task in newest if task["Status"]["State"] == "complete"]
         running = [task for task in own if task["Status"]["State"] == "running"]
         errors = {task["Status"].get("Err") for task in (*running, *completed)}
-        for error in errors - {None, ""}:
-            click.echo(f"warning: {name}: {printable_line(error)}", err=True)
+        print_effects(caution(error, name) for error in errors if error)
         if own and role_of(written[name]) == APPLY and not deployment["Failure"]:
             notes += recipe_notes(client, name, own)
     return notes

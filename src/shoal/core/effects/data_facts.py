@@ -1,0 +1,71 @@
+"""Finds out what is in the mounts that a change takes away. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shoal.core.data.volumes.keeping import is_replaceable, with_keeping
+from shoal.core.data.volumes.kinds import VolumeKinds, named_mounts
+from shoal.core.effects.mounts import DataFacts
+from shoal.core.effects.release import Release
+from shoal.core.services.data_sources import all_mounts, may_hold_data
+from shoal.core.services.database_images import repository_of
+from shoal.core.services.declarations import declaration_of
+from shoal.core.services.defaults import container_of
+from shoal.core.services.kept_mounts import is_unnamed
+from shoal.core.services.kinds import is_meant_to_end
+from shoal.core.tasks.reachability import is_down
+from shoal.core.view import SwarmView
+from shoal.model.objects import Service
+from shoal.model.volumes.kinds import VolumeKind
+from shoal.model.volumes.records import NODE_STAMPS
+
+
+def data_facts(before: SwarmView, after: SwarmView, live: Release, wanted: Release) -> DataFacts:
+    """The nodes must have been asked just now what their volumes hold."""
+    removed = list(filter(None, map(before.service_named, sorted(live.specs.keys() - wanted.specs.keys()))))
+    new = filter(None, map(after.service_named, wanted.specs.keys() - live.specs.keys())) if removed else ()
+    programs = {service.spec.name: _program(before, service) for service in removed}
+    programs |= {service.spec.name: _program(after, service) for service in new}
+    return DataFacts(
+        unwritten=_unwritten(before),
+        without_database={source for service in removed for source in _without_database(before, service)},
+        deleted={service.spec.name: set(_deleted_paths(before, service)) for service in removed},
+        programs=programs,
+    )
+
+
+def _unwritten(view: SwarmView) -> set[str]:
+    """Every node that has a copy must vouch for it."""
+    empty, doubtful = set[str](), set[str]()
+    for node_id, report in NODE_STAMPS.all(view).items():
+        node = view.node(node_id)
+        is_present = node is not None and not is_down(node)
+        for source, stamp in report.stamps.items():
+            is_empty = is_present and stamp.sighting.is_unwritten and not stamp.damage
+            (empty if is_empty else doubtful).add(source)
+    return empty - doubtful
+
+
+def _without_database(view: SwarmView, service: Service) -> Iterator[str]:
+    """No file can mount an anonymous volume again, so its data is as good as deleted."""
+    kinds = VolumeKinds(view)
+    for mount in filter(may_hold_data, all_mounts(service.spec)):
+        of_slots = [kinds.of(source) for source, each in named_mounts(service) if each == mount]
+        has_database = any(each.kind == VolumeKind.DATABASE or each.has_database_file for each in of_slots)
+        if not has_database and not is_unnamed(mount):
+            yield mount.source
+
+
+def _deleted_paths(view: SwarmView, service: Service) -> Iterator[str]:
+    if is_meant_to_end(service):
+        return
+    for task in view.tasks_of_service(service.id):
+        if task.is_wanted and not with_keeping(view, task).keeps_volumes:
+            targets = task.status.anonymous_volumes.keys() - {*task.status.unused_volumes, *task.status.kept_volumes}
+            yield from (target for target in targets if not is_replaceable(service.spec, target))
+
+
+def _program(view: SwarmView, service: Service) -> object:
+    container = container_of(service.spec)
+    return declaration_of(view, service).build or repository_of(service.spec), container.command, container.args
