@@ -3,7 +3,7 @@ name: shop
 services:
   proxy:
     image: nginx:1.28
-    ports: ["8080:80"]
+    ports: ["0.0.0.0:8080:80"]
     networks: [front]
     configs:
       - {source: proxy, target: /etc/nginx/conf.d/default.conf}

@@ -43,6 +43,7 @@ class Company:
         self.ann = team.begin(files | {"compose.yaml": json.dumps(self.project)})
         write(self.ann, self.files_of_ci)
         team.run(self.ann, "deploy")
+        team.fill("shop_data", "shop_uploads")
 
     def script(self, line: str, *, fails: bool = False) -> str:
         job = self.team.clone(f"ci{next(self._jobs)}", "--depth=1")
@@ -52,8 +53,11 @@ class Company:
                 patches.setenv(name, value)
             return self.team.run(job, line, fails=fails)
 
-    def push(self, files=(), *, fails: bool = False) -> str:
+    def commit(self, files=()) -> None:
         commit(self.ann, {"compose.yaml": json.dumps(self.project), **dict(files)})
+
+    def push(self, files=(), *, fails: bool = False) -> str:
+        self.commit(files)
         return self.script("deploy", fails=fails)
 
     def by_hand(self, line: str, given: str = "") -> None:

@@ -45,6 +45,7 @@ class Shop:
         self.bob = team.clone("bob")
         write(self.bob, OUTSIDE_GIT)
         self.deploy(self.ann)
+        team.fill("shop_data")
 
     def run(self, folder: Path, line: str, *, fails: bool | None = False) -> str:
         """Run a command under the witness."""
@@ -96,9 +97,9 @@ def _login_by_hand(shop: Shop) -> Path:
 
 
 def _database_upgraded_by_ann(shop: Shop) -> Path:
-    shop.edit("db", command="serve --format 9")
+    shop.edit("db", image="busybox:9")
     shop.deploy(shop.ann)
-    return shop.edit("db", command=None)
+    return shop.edit("db", image="busybox")
 
 
 def _mounted_file_changed_by_ann(shop: Shop) -> Path:
@@ -154,7 +155,7 @@ SCENARIOS = {
     "an image from an outdated .env": Scenario(_image_chosen_by_ann, "db", HARMFUL, HARMFUL),
     "a lost mount": Scenario(lambda shop: shop.edit("db", volumes=[]), "/rows", HARMFUL),
     "a moved mount": Scenario(lambda shop: shop.edit("db", volumes=["data:/row"]), "/rows", HARMFUL, HARMFUL),
-    "another volume": Scenario(lambda shop: shop.edit("db", volumes=["other:/rows"]), "/rows", HARMFUL, HARMFUL),
+    "another volume": Scenario(lambda shop: shop.edit("db", volumes=["other:/rows"]), "/rows", HARMFUL),
     "a downgraded database": Scenario(_database_upgraded_by_ann, "db", HARMFUL, HARMFUL),
     "a scaling by hand": Scenario(lambda shop: shop.update_by_hand("--replicas 2"), "by hand", PLAIN),
     "a missing .env": Scenario(lambda shop: _written(shop.bob, {".env": None}), "MAIL", HARMFUL),

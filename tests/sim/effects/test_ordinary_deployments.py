@@ -250,6 +250,46 @@ def ann_deploys_between_two_jobs(company):
     company.push({"Dockerfile": "release 4"})
 
 
+@ordinary
+def a_patch_release_of_postgres_is_reverted(company):
+    for tag in ("16.3", "16.4", "16.3"):
+        company.services["db"]["image"] = f"postgres:{tag}"
+        company.push()
+    company.script("rollback")
+
+
+@ordinary
+def a_setting_of_the_database_is_reverted(company):
+    for connections in (100, 200, 100):
+        company.services["db"]["command"] = f"postgres -c max_connections={connections}"
+        printed = company.push()
+    assert "warning: shop_db returns to an earlier command" in printed
+
+
+@ordinary
+def a_release_with_a_new_flag_is_rolled_back(company):
+    company.web["environment"]["BASKET"] = "${BASKET}"
+    for value in "01":
+        company.files_of_ci[".env"] = f"MAIL=mail-1\nBASKET={value}"
+        company.push()
+    company.script("rollback")
+
+
+@ordinary
+def ci_drops_a_variable_from_its_env_file(company):
+    company.web["env_file"] = ".env"
+    for text in ("MAIL=mail-1\nOLD=yes", "MAIL=mail-1"):
+        company.files_of_ci[".env"] = text
+        company.push()
+
+
+@ordinary
+def an_empty_volume_goes(company):
+    for volumes in (["uploads:/uploads", "reports:/reports"], ["uploads:/uploads"]):
+        company.services["worker"]["volumes"] = volumes
+        company.push()
+
+
 @pytest.mark.parametrize("act", ORDINARY, ids=lambda act: act.__name__)
 def test_no_ordinary_deployment_is_refused(team, monkeypatch, act):
     act(Company(team, monkeypatch))

@@ -59,7 +59,7 @@ def test_a_database_does_not_return_to_a_tag_that_has_moved_meanwhile(company, i
         images.build(tag, content, by_hand=True)
         company.services["db"]["image"] = tag
         printed = company.push(fails=content == "15.2")
-    assert "present image or command of shop_db" in printed
+    assert "shop_db returns to an earlier image" in printed
 
 
 def test_a_database_with_its_own_dockerfile_does_not_go_back(company):
@@ -70,9 +70,9 @@ def test_a_database_with_its_own_dockerfile_does_not_go_back(company):
     company.push()
     company.push({"Dockerfile": "release 2"})
     assert "--leave-out shop_db" in company.script("rollback", fails=True)
-    assert "command of shop_db" in company.script("service rollback shop_db", fails=True)
+    assert "shop_db returns to an earlier image" in company.script("service rollback shop_db", fails=True)
     git(company.ann, "revert", "--no-edit", "HEAD")
-    assert "command of shop_db" in company.script("stack deploy", fails=True)
+    assert "shop_db returns to an earlier image" in company.script("stack deploy", fails=True)
     company.script("service rollback --accept-losses shop_db")
 
 

@@ -8,7 +8,11 @@ DEPLOY, STACK_DEPLOY = "deploy", "stack deploy --wait"
 
 
 def warnings_in(printed: str) -> str:
-    return "\n".join(line for line in printed.splitlines() if "production" in line or line.startswith("warning"))
+    return "\n".join(
+        line
+        for line in printed.splitlines()
+        if "production" in line or "may not be able" in line or line.startswith("warning")
+    )
 
 
 def check_is_told(printed: str, word: str, harm: str) -> None:

@@ -86,6 +86,11 @@ class Team:
     def deploy(self, folder, flags="", *, fails=False):
         return self.run(folder, f"deploy --timeout 2m --resolve-image never {flags}", fails=fails)
 
+    def fill(self, *volumes):
+        """Let tasks have written to volumes, since an empty one may go unasked."""
+        for host in self.swarm.hosts.values():
+            host.volumes.rows |= {name: [1] for name in volumes if host.volumes.stamps.exists(name)}
+
     def _containers(self):
         runs = [(host, key, run) for host in self.swarm.hosts.values() for key, run in host.engine.runs.items()]
         return [host.engine.get(key).config for host, key, run in runs if slot_of(run).startswith("shop_web.")]

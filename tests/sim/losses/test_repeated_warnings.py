@@ -1,6 +1,6 @@
 """A deployment prints a warning once, whoever deploys next. A plan always has it."""
 
-from shoal.model.deployments import Remark
+from shoal.model.stacks.effects import caution, hint
 from tests.sim.losses.team import WEB, commit, compose
 
 IGNORED = "cpu_shares"
@@ -15,7 +15,7 @@ def test_only_new_warnings_are_printed(team):
     assert IGNORED in team.deploy(ann)
     commit(ann, {"compose.yaml": compose({IGNORED: 5, "cpuset": "0"}), "site/index.html": "two"})
     output = team.deploy(team.clone("bob"))
-    assert (IGNORED in output, "cpuset" in output, "`shoal stack plan shop` shows" in output) == (False, True, True)
+    assert (IGNORED in output, "cpuset" in output, "still hold" in output) == (False, True, False)
     assert IGNORED in team.run(ann, "stack plan --resolve-image never")
 
 
@@ -45,8 +45,8 @@ def test_a_warning_is_the_same_in_another_line_and_by_another_path(team):
 
 
 def test_the_swarm_repeats_warnings_about_data_but_no_advice(team, monkeypatch):
-    remarks = [Remark(name="shop_web", text="is created empty"), Remark(name="shop_web", text="a hint", is_advice=True)]
-    monkeypatch.setattr("shoal.manager.control.dry_run.obstacles.proxy_remarks", lambda *_: remarks)
+    remarks = [caution("is created empty", "shop_web"), hint("a hint", "shop_web")]
+    monkeypatch.setattr("shoal.manager.control.dry_run.obstacles.proxy_advice", lambda *_: remarks)
     ann = team.begin()
     assert "a hint" in team.deploy(ann)
     output = team.deploy(ann)

@@ -281,6 +281,14 @@ def test_exposed(swarm, reader):
     swarm.has_rows()
 
 
+def test_unguarded_port(swarm, reader):
+    route = "--https admin.localhost --https-port 80 --https-allow 10.0.0.0/8 --env PORT=80"
+    swarm.shoal(f"service create --detach --name admin {route} --publish 8080:80 --publish 2222:22 nginx")
+    reader.finds("unguarded-port")
+    swarm.shoal("service update --detach --publish-rm 80 admin")
+    reader.ends()
+
+
 @pytest.mark.parametrize("is_manager", [False, True])
 def test_rotation(swarm, reader, is_manager):
     if is_manager:

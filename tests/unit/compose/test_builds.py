@@ -5,6 +5,7 @@ import pytest
 from shoal.compose.builds import ImageBuild, image_builds
 from shoal.compose.stack import make_stack
 from shoal.errors import InvalidArgument
+from tests.unit.compose.advice import sentences
 from tests.unit.compose.files import Files
 
 
@@ -71,8 +72,8 @@ def test_a_stack_uses_what_is_built() -> None:
     files = Files({"c.yml": "services:\n  a:\n    build: .\n"})
     stack = make_stack(files.project(), "st", files.read, builds=True)
     assert stack.services["st_a"]["TaskTemplate"]["ContainerSpec"]["Image"] == "st-a"
-    assert stack.warnings == ()
+    assert sentences(stack) == ()
     assert image_builds(files.project(), "st", only_unnamed=True)
     named = Files({"c.yml": "services: {a: {build: ., image: app}}"})
     assert not image_builds(named.project(), "st", only_unnamed=True)
-    assert "--build" in named.stack().notes[0]
+    assert "--build" in sentences(named.stack())[0]

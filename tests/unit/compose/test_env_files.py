@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.compose.loading.env_files import parse_env_file, parse_raw_env_file
+from shoal.core.effects.wording import sentence_of
 from shoal.errors import InvalidArgument
 
 KEY = "-----BEGIN KEY-----\nabc+/=\n-----END KEY-----"
@@ -54,9 +55,9 @@ def test_mistakes_name_the_line(text: str, message: str) -> None:
 
 
 def test_a_dollar_sign_that_takes_part_of_a_password_away_is_reported() -> None:
-    warnings: list[str] = []
+    warnings = []
     assert parse_env_file("A=1\nPASSWORD=pa$word\n", ".env", {}, warnings.append) == {"A": "1", "PASSWORD": "pa"}
-    assert warnings == [".env:2: a variable in PASSWORD is not set; write $$ for a dollar sign"]
+    assert list(map(sentence_of, warnings)) == [".env:2: a variable in PASSWORD is not set; write $$ for a dollar sign"]
 
 
 def test_raw_files_are_taken_as_they_are() -> None:

@@ -6,6 +6,7 @@ from shoal.compose.converting.folders import with_created_folders
 from shoal.core.services.placeholders import Context, expand
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.errors import InvalidArgument
+from tests.unit.compose.advice import sentences
 from tests.unit.compose.files import Files, service
 
 
@@ -32,7 +33,9 @@ def test_services_are_reached_by_all_names_that_compose_gives_them():
     assert sorted(aliases(made, "st_db")["st_back"]) == ["db", "shop-db", "shop-db-1", "st_db_1"]
     assert set(aliases(made, "st_db")["st_default"]) - set(aliases(made, "st_db")["st_back"]) == {"database"}
     assert awaited_by(made.services["st_app"]) == {"st_db": "started"}
-    assert made.warnings == ("/p/c.yml:2: services.app.links[2]: the link is ignored: there is no active service gone",)
+    assert sentences(made) == (
+        "/p/c.yml:2: services.app.links[2]: the link is ignored: there is no active service gone",
+    )
 
 
 def test_a_name_with_a_dot_still_resolves():
@@ -75,7 +78,7 @@ def test_a_service_whose_completion_is_awaited_runs_once(settings, policy, warns
         f"b: {{image: i, {settings}}}",
     )
     assert made.services["st_b"]["TaskTemplate"].get("RestartPolicy") == policy
-    assert bool(made.warnings) == warns
+    assert bool(sentences(made)) == warns
 
 
 def test_only_the_dependencies_within_a_cycle_are_dropped():
@@ -87,7 +90,7 @@ def test_only_the_dependencies_within_a_cycle_are_dropped():
     assert awaited == {"st_a": ["st_b"], "st_b": ["st_d"], "st_c": ["st_e"]}
     order = list(made.services)
     assert all(order.index(other) < order.index(name) for name, (other,) in awaited.items())
-    assert [each.rpartition("order: ")[2] for each in made.warnings] == ["b, c", "e"]
+    assert [each.rpartition("order: ")[2] for each in sentences(made)] == ["b, c", "e"]
 
 
 def test_a_long_chain_of_dependencies_is_ordered():
@@ -117,7 +120,7 @@ def test_the_mesh_gets_no_ports_of_a_service_without_a_network_of_its_own(networ
     )
     assert made.services["st_a"]["EndpointSpec"] == {}
     assert "shoal.port-addresses" not in made.services["st_a"]["Labels"]
-    assert "services.a.ports: ports are ignored" in made.warnings[0]
+    assert "services.a.ports: ports are ignored" in sentences(made)[0]
 
 
 @pytest.mark.parametrize(
@@ -189,7 +192,7 @@ OWN_NAME = "healthcheck: {test: 'curl http://a:80/'}"
     ],
 )
 def test_what_must_differ_is_said(settings, warning):
-    warnings = stack(f"a: {{image: i, {settings}}}", "b: {image: i}").warnings
+    warnings = sentences(stack(f"a: {{image: i, {settings}}}", "b: {image: i}"))
     assert [warning in each for each in warnings] == [True] * bool(warning)
 
 

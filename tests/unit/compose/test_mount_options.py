@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.unit.compose.advice import sentences
 from tests.unit.compose.files import Files
 
 
@@ -19,4 +20,4 @@ def test_options(mounts, is_read_only, warning):
     stack = Files({"c.yml": f"services: {{a: {{image: i, volumes: [{mounts}]}}}}"}).stack()
     (mount,) = stack.services["st_a"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
     assert mount.get("ReadOnly", False) == is_read_only
-    assert [warning in each for each in stack.warnings] == [True] * bool(warning)
+    assert [warning in each for each in sentences(stack)] == [True] * bool(warning)

@@ -6,6 +6,7 @@ from shoal.compose.builds import image_builds, with_bases
 from shoal.compose.loading import merging
 from shoal.compose.loading.selection import Disk, Selection, select_files
 from shoal.errors import InvalidArgument
+from tests.unit.compose.advice import sentences
 from tests.unit.compose.files import Files, values
 
 ENV_FILES = {"dev.env": "DEBUG=yes\nTOOL=on\n", "live.env": "DEBUG=no\n"}
@@ -118,7 +119,7 @@ def test_a_project_is_found_from_a_subfolder():
     disk = Disk(lambda _path: b"", present.__contains__, directory="/p/src/app")
     chosen = select_files(Selection((), ()), {}, disk)
     assert (chosen.files, chosen.env_files) == (["/p/compose.yaml", "/p/compose.override.yaml"], ["/p/.env", ".env"])
-    assert "run this in /p" in chosen.warnings[0]
+    assert "run this in /p" in sentences(chosen)[0]
 
 
 def test_a_subfolder_has_the_files_that_the_project_lists():

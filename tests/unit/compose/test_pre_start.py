@@ -7,6 +7,7 @@ import pytest
 from shoal.compose.converting.pre_start import dropped_steps, owner_of_step_key, with_images_of_services, with_releases
 from shoal.compose.image_users import user_of_image
 from shoal.errors import InvalidArgument
+from tests.unit.compose.advice import sentences
 from tests.unit.compose.files import Files, service
 
 PROJECT = """
@@ -50,7 +51,7 @@ def test_a_step_has_the_files_and_networks_of_its_service_but_gets_no_requests()
     assert (first["EndpointSpec"], first["Mode"], first["Labels"]["shoal.home"]) == ({}, {"Replicated": {}}, "h1")
     assert not {"shoal.https", "traefik.enable"} & {*first["Labels"], *container(first)["Labels"]}
     assert "Command" not in container(first)
-    assert any("runs once, on one node" in warning for warning in stack.warnings)
+    assert any("runs once, on one node" in warning for warning in sentences(stack))
 
 
 def test_a_service_waits_for_its_steps_even_in_a_cycle():
@@ -174,7 +175,7 @@ def test_a_step_with_the_image_of_its_service_needs_a_command():
 
 def test_a_variable_that_a_step_does_not_get_is_named():
     text = "services: {a: {image: i, pre_start: [{command: b, environment: [ADMIN, A=1]}]}}"
-    (warning,) = Files({"c.yml": text}).stack().warnings
+    (warning,) = sentences(Files({"c.yml": text}).stack())
     assert "write ADMIN=${ADMIN}" in warning
 
 

@@ -9,6 +9,7 @@ import pytest
 from shoal.compose.loading.env_files import parse_env_file
 from shoal.compose.loading.interpolation import Variables
 from shoal.errors import InvalidArgument, NotFound
+from tests.unit.compose.advice import sentences
 from tests.unit.compose.files import Files, values
 
 
@@ -232,7 +233,7 @@ def test_profiles() -> None:
 
 def test_a_service_cannot_require_an_inactive_one() -> None:
     files = Files({"c.yml": "services:\n  a: {image: i, depends_on: [b]}\n  b: {image: i, profiles: [x, y]}"})
-    assert "b is not an active service" in files.stack().warnings[0]
+    assert "b is not an active service" in sentences(files.stack())[0]
     healthy = "a: {image: i, depends_on: {b: {condition: service_healthy}}}"
     files = Files({"c.yml": f"services:\n  {healthy}\n  b: {{image: i, profiles: [x, y]}}"})
     message = r"c.yml:2: services.a.depends_on.b: b is inactive; add --profile x or y, or remove the dependency"

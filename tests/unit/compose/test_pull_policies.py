@@ -23,7 +23,7 @@ POLICIES = ("", "always", "missing", "never")
         ("build", Building.UNNAMED, PULLED, Choice(builds=True)),
         ("build", Building.NOTHING, NOWHERE, Choice()),
         ("always", Building.USUAL, BUILT_AND_PUBLISHED, Choice(digest="remote")),
-        ("always", Building.NOTHING, PULLED, Choice()),
+        ("always", Building.NOTHING, PULLED, Choice(resolve="always")),
         ("missing", Building.USUAL, PUBLISHED, Choice(resolve="changed")),
         ("missing", Building.USUAL, BUILT_AND_PUBLISHED, Choice(digest="remote")),
         ("missing", Building.USUAL, BUILT, Choice(builds=True)),

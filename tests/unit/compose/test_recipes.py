@@ -11,12 +11,13 @@ from shoal.compose.output import project_text
 from shoal.compose.recipes.expansion import with_recipes
 from shoal.compose.recipes.postgres import LEFT_OUT_LABEL
 from shoal.compose.stack import make_stack
-from shoal.core.effects.mounts import mount_effects
+from shoal.core.effects.mounts import DataFacts, mount_effects
 from shoal.core.effects.release import Release
 from shoal.errors import InvalidArgument
 from shoal.language.golang_json import decode_body
 from shoal.model.specs import ServiceSpec
 from shoal.recipes.postgres.records import Settings, Wish
+from tests.unit.compose.advice import sentences
 from tests.unit.compose.files import Files
 
 DATA = "/var/lib/postgresql/data"
@@ -46,7 +47,7 @@ def variables(text, name="db"):
 @pytest.mark.parametrize("members", [1, 3])
 def test_the_printed_file_is_plain_valid_and_means_the_same(members):
     project, stack = stack_of(recipe_file({"members": members, "parameters": {"log_line_prefix": "{{$$}}"}}))
-    assert (stack.warnings, split_invalid(stack)[1]) == ((), [])
+    assert (sentences(stack), split_invalid(stack)[1]) == ((), [])
     assert Files({"c.yml": project_text(project)}).stack().services == stack.services
     assert ("st_db-etcd" in stack.services) == (members == 3)
 
@@ -104,7 +105,7 @@ def test_an_import_loses_no_data_at_its_start_or_end():
             Release({"st_db": decode_body(json.dumps(stack_of(text)[1].services["st_db"]).encode(), ServiceSpec)})
             for text in texts
         )
-        return [effect.text for effect in mount_effects(*releases) if effect.loss]
+        return [effect.text for effect in mount_effects(*releases, DataFacts()) if effect.loss]
 
     volumes = [f"data:{DATA}"]
     plain = json.dumps({"services": {"db": {"image": "postgres", "volumes": volumes}}, "volumes": {"data": {}}})

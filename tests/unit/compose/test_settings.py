@@ -5,8 +5,10 @@ import pytest
 from shoal.compose.builds import image_builds
 from shoal.compose.problems import Problems
 from shoal.compose.stack import check_keys, make_stack
+from shoal.core.effects.wording import sentence_of
 from shoal.errors import InvalidArgument
-from shoal.model.deployments import Remark
+from shoal.model.stacks.effects import obstacle
+from tests.unit.compose.advice import sentences
 from tests.unit.compose.files import Files, service
 
 A = "services: {a: {image: i, %s}}\n"
@@ -112,7 +114,7 @@ def test_options_of_volumes_networks_and_secrets():
     options = [each["VolumeOptions"] for each in at(spec, "TaskTemplate.ContainerSpec.Mounts")]
     assert options == [{"NoCopy": True}, {"NoCopy": True, "Subpath": "s"}, {}]
     assert spec["UpdateConfig"]["MaxFailureRatio"] == 0.5
-    assert ["labels are ignored here" in each for each in stack.warnings] == [True]
+    assert ["labels are ignored here" in each for each in sentences(stack)] == [True]
     assert "Scope" not in stack.networks["st_n"]
     assert stack.networks["st_n"]["IPAM"] == {
         "Driver": "default",
@@ -168,7 +170,7 @@ def test_an_included_project_has_its_own_directory_and_may_lack_nothing_that_it_
     }
     project = Files(files | {"c.yml": files["c.yml"] % ""}).project()
     assert project.values["services"]["a"]["volumes"] == ["/p/y/d:/d"]
-    assert "version 2.1 is obsolete" in project.warnings[0]
+    assert "version 2.1 is obsolete" in sentences(project)[0]
     with pytest.raises(InvalidArgument, match=r"c.yml:1: include\[0\].*gone.env: there is no such file; create it"):
         Files(files | {"c.yml": files["c.yml"] % ", env_file: gone.env"}).project()
 
@@ -193,12 +195,12 @@ def test_a_stack_with_errors_still_knows_the_lines_of_its_settings():
     assert sorted(problems.messages) == sorted(unknown.messages)
     assert len(problems.messages) == 2
     remarks = [
-        Remark(name="st_a", text="t", topic=topic, detail=detail)
+        obstacle(name="st_a", text="t", topic=topic, detail=detail)
         for topic, detail in (("constraint", "b"), ("constraint", "c"), ("port", ""))
     ]
-    assert [places.where(each).split(":")[1] for each in remarks] == ["9", "7", "2"]
-    assert places.describe(remarks[2]) == "st_a: t (/p/c.yml:2: services.a)"
-    assert places.describe(Remark(name="other", text="t")) == "other: t"
+    assert [str(places.placed(each).place.line) for each in remarks] == ["9", "7", "2"]
+    assert sentence_of(places.placed(remarks[2])) == "st_a: t (/p/c.yml:2: services.a)"
+    assert sentence_of(places.placed(obstacle("other", "t"))) == "other: t"
 
 
 def test_what_follows_from_an_unknown_value_is_not_reported():

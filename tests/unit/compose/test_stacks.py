@@ -8,6 +8,7 @@ import pytest
 
 from shoal.compose.plan import differences
 from shoal.errors import InvalidArgument
+from tests.unit.compose.advice import sentences
 from tests.unit.compose.files import Files, service
 
 NAMESPACE = {"com.docker.stack.namespace": "st"}
@@ -244,7 +245,7 @@ services:
 networks: {spare: {}}
 """
     stack = Files({"c.yml": text}).stack()
-    warnings = "\n".join((*stack.warnings, *stack.notes))
+    warnings = "\n".join(sentences(stack))
     for word in ("build", "cpu_shares", "ipv4_address", "spare"):
         assert warnings.count(word) >= 1, word
 
@@ -295,7 +296,7 @@ def test_a_bridge_becomes_an_overlay_network() -> None:
     stack = Files({"c.yml": text}).stack()
     assert stack.networks["st_n"]["Driver"] == "overlay"
     assert stack.networks["st_n"]["Options"] == {"com.docker.network.driver.mtu": "1400"}
-    assert (stack.warnings, stack.notes) == ((), ("bridge networks become overlay networks",))
+    assert [advice.text for advice in stack.advice] == ["bridge networks become overlay networks"]
 
 
 @pytest.mark.parametrize("is_enabled", [False, True])
@@ -391,9 +392,9 @@ def test_no_list_of_dependencies_is_refused(names: str) -> None:
         {"c.yml": f"services: {{a: {{image: i, depends_on: {names}}}, b: {{image: i, depends_on: [a]}}}}"}
     ).stack()
     assert "shoal.depends-on" not in stack.services["st_a"]["Labels"]
-    assert "depends_on" in stack.warnings[0]
+    assert "depends_on" in sentences(stack)[0]
 
 
 def test_a_migration_is_advised_to_await_health() -> None:
     text = "services: {a: {image: i, restart: 'no', depends_on: [b]}, b: {image: i, healthcheck: {test: x}}}"
-    assert "write condition: service_healthy" in Files({"c.yml": text}).stack().warnings[0]
+    assert "write condition: service_healthy" in sentences(Files({"c.yml": text}).stack())[0]

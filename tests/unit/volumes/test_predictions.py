@@ -102,7 +102,7 @@ def test_a_volume_is_only_called_split_if_there_are_several_nodes(node_count, is
     view = DataSwarm(node_count=node_count).view
     specs = [spec_of("web", replicas=2, labels={"stateful": "false"}), spec_of("worker")]
     found = PathSurvey(found={node.id: frozenset() for node in view.nodes()})
-    warnings = Folders(view, specs, found, survey(view.nodes(), view, 0)).warnings
+    warnings = Folders(view, specs, found, survey(view.nodes(), view, 0)).advice
     assert any("each node has its own volume data" in warning.text for warning in warnings) is is_warned
 
 

@@ -15,6 +15,7 @@ from shoal.core.effects.harm import harmful, is_harmful
 from shoal.core.effects.keys import salt_of
 from shoal.core.effects.wording import lines_to_store, summary_lines
 from shoal.core.losses.live import changed_by_hand, live_release
+from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.services.kinds import has_clients
 from shoal.errors import Conflict, InvalidArgument
 from shoal.lib.ids import Ids
@@ -124,6 +125,8 @@ class _StagedRelease:
         for before, after in self._updates:
             if before.spec != after.spec:
                 effects += ended_protections(self._before, before, after)
+            if after.kept_run is not None and not is_same_release(before.spec, after.spec):
+                effects.append(Effect(service=after.spec.name, text="gets that with its next run"))
         return effects
 
     def _compared_services(self) -> list[tuple[Service, Service]]:

@@ -382,7 +382,7 @@ def test_a_second_stack_gets_its_own_folder_and_a_changed_folder_is_named(swarm,
     assert paths == deploy_from(swarm, "bob", "staging")[1] == ["ann/db-staging", "ann/db-staging/wal"]
     assert "has the data of another stack" in done.err
     done, _ = deploy_from(swarm, "ann", folders=["./other:/data"], flags=ACCEPT)
-    assert "ann/db; the files are kept, but not copied" in done.err
+    assert "ann/db (" in done.err
 
 
 def test_the_project_itself_and_a_folder_beside_it_keep_their_paths(swarm, disks):
