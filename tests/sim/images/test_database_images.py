@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.agent.stamps import STAMP_PERIOD_SECONDS
 from shoal.model.volumes.kinds import Sighting
 
 MARIADB = "registry.example/mariadb:latest"
@@ -49,4 +50,5 @@ def test_an_unknown_image_is_a_database_if_its_node_has_seen_one(shop, sighting,
     for text in "12":
         shop.registry.push("registry.example/store:latest", text)
         deploy(shop, image="registry.example/store:latest")
+        shop.swarm.pass_seconds(STAMP_PERIOD_SECONDS)
     shop.await_image("shop_db", expected)

@@ -25,7 +25,13 @@ def print_warnings(deployment: Json) -> None:
 
 def new_risks(report: Report, found: Mapping[str, list[Json]]) -> list[Json]:
     """A risk stays in `status`, so a deployment shows it only once."""
-    return [risk for risk in found["Risks"] if report.is_news(f"risk:{digest_of(risk['Kind'], risk['Subject'])}")]
+    return [risk for risk in found["Risks"] if report.is_news(_key_of_risk(risk))]
+
+
+def _key_of_risk(risk: Json) -> str:
+    """Another volume makes it a new risk, but no age or size that has grown."""
+    words = "".join(character for character in risk["Text"] if not character.isdigit())
+    return f"risk:{digest_of(risk['Kind'], risk['Subject'], words)}"
 
 
 def notes_of_tasks(client: Client, stack: str, written: Mapping[str, ReadOnlyJson], deployment: Json) -> list[str]:

@@ -14,8 +14,9 @@ import click
 
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import Board
+from shoal.cli.deployments.effects.report import Report
 from shoal.cli.deployments.following import follow, log_of
-from shoal.cli.deployments.task_warnings import notes_of_tasks, print_warnings
+from shoal.cli.deployments.task_warnings import new_risks, notes_of_tasks, print_warnings
 from shoal.cli.effects import print_effects
 from shoal.cli.screen import say
 from shoal.cli.services.findings import findings_about, print_findings
@@ -32,7 +33,7 @@ _WORKING = ("passed", "awaiting-promotion")
 
 def wait_for_verdict(
     client: Client,
-    stack: str,
+    report: Report,
     number: int,
     specs: Mapping[str, ReadOnlyJson],
     unchanged: Collection[str],
@@ -41,7 +42,7 @@ def wait_for_verdict(
     quiet: bool,
 ) -> None:
     """Raises ShoalError with all services that have failed or are late. Ctrl-C ends only the waiting."""
-    timeout_ns, began_at = timeout_ns or DEFAULT_WAIT_NS, time.monotonic()
+    stack, timeout_ns, began_at = report.stack, timeout_ns or DEFAULT_WAIT_NS, time.monotonic()
     written = {name: spec for name, spec in specs.items() if name not in unchanged}
     board = Board([name.removeprefix(f"{stack}_") for name in specs], quiet=quiet)
     try:
@@ -62,7 +63,8 @@ def wait_for_verdict(
     if passed and any(name in written for name in failures):
         remedy = f"`shoal stack rollback {stack}` undoes the whole deployment"
         print_effects([caution(f"the new release stays in {', '.join(passed)}; {remedy}")])
-    print_findings(findings_about(client, specs), quiet=quiet)
+    found = findings_about(client, specs)
+    print_findings(found | {"Risks": [] if quiet else new_risks(report, found)}, quiet=quiet)
     if failures:
         raise ShoalError("\n".join(f"{name}: {printable_line(text)}" for name, text in failures.items()))
     verdict = wording.verdict(stack, deployment, round(time.monotonic() - began_at), is_new=bool(written))

@@ -79,15 +79,16 @@ def _deploy_stack(request: Request, turn: Turn, given: Json) -> None:
     for line in lines_about_objects(planned):
         click.echo(line)
     announce_ports(planned)
-    report, client = request.consent.report, draft.current.client
-    if number and not request.policy.waits:
-        print_findings({"Risks": new_risks(report, findings_about(client, planned.specs))}, quiet=False)
-    report.store(client, number or draft.current.live.number)
-    if request.policy.waits and planned.specs:
-        # if nothing was written, the verdict of the last deployment stands for this one
-        number, unchanged = number or turn.last_number, planned.answer.unchanged
-        quiet = bool(given["quiet"])
-        wait_for_verdict(client, request.stack, number, planned.specs, unchanged, given["timeout"], quiet=quiet)
+    report, client, quiet = request.consent.report, draft.current.client, bool(given["quiet"])
+    try:
+        if request.policy.waits and planned.specs:
+            # if nothing was written, the verdict of the last deployment stands for this one
+            judged, unchanged = number or turn.last_number, planned.answer.unchanged
+            wait_for_verdict(client, report, judged, planned.specs, unchanged, given["timeout"], quiet=quiet)
+        elif number and not quiet:
+            print_findings({"Risks": new_risks(report, findings_about(client, planned.specs))}, quiet=False)
+    finally:
+        report.store(client, number or draft.current.live.number)
     if draft.current.unchecked_images:
         raise ShoalError(unchecked_text(draft.current.unchecked_images))
 
