@@ -78,13 +78,15 @@ def test_a_database_does_not_go_unasked(company):
     assert ("the data of shop_cache" in printed, "the data of shop_db" in printed) == (True, True)
 
 
-def test_a_volume_that_was_written_a_moment_ago_is_not_empty(company):
+@pytest.mark.parametrize("command", ["deploy", "rollback", "service rollback shop_worker"])
+def test_a_volume_is_empty_only_until_the_moment_of_its_first_write(company, command):
     company.services["worker"]["volumes"].append("reports:/reports")
     company.push()
-    company.push()
-    company.team.fill("shop_reports")
     company.services["worker"]["volumes"].pop()
-    assert "/reports no longer has" in company.push(fails=True)
+    company.commit()
+    company.script(f"{command} --dry-run")
+    company.team.fill("shop_reports")
+    assert "/reports no longer has" in company.script(command, fails=True)
 
 
 @pytest.mark.parametrize("meant", ["0.0.0.0:2222:22", "127.0.0.1:2222:22", "203.0.113.7:2222:22"])

@@ -24,6 +24,7 @@ from shoal.api.views.forecast import forecast_view
 from shoal.api.views.rebalance import proposal_view
 from shoal.api.views.service import service_spec_view
 from shoal.api.views.shared import time_text
+from shoal.core.effects.data_facts import dropped_sources
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.fit import plan_fit
 from shoal.core.schedule.proposals import Proposals
@@ -32,7 +33,7 @@ from shoal.lib.threads import PLANNING_THREADS
 from shoal.manager.control.dry_run.forecast import forecast_rollback, forecast_services
 from shoal.manager.control.dry_run.obstacles import StackCheck, check_stack, live_services
 from shoal.manager.control.dry_run.removal import forecast_removal
-from shoal.manager.control.sightings import look_before_update
+from shoal.manager.control.sightings import look_at_data, look_before_update
 from shoal.manager.lookup import find_service
 from shoal.manager.rebalance import check_replicated
 from shoal.model.requests import FitRequest, PreviewRequest, RemovalRequest, StackCheckRequest
@@ -74,8 +75,12 @@ async def preview_rollback(request: web.Request) -> web.Response:
     """Return what a rollback would do to a service's tasks: to the revision in `to`, or to the previous one."""
     revision = _revision_wanted(request) if "to" in request.query else None
     view, service = await read_object(request, find_service)
-    now_ns = require_manager(request).store.clock.now_ns()
+    manager = require_manager(request)
+    now_ns = manager.store.clock.now_ns()
     forecast = await PLANNING_THREADS.run(forecast_rollback, view.copy(), service, revision, now_ns)
+    if sources := dropped_sources(forecast.losses):
+        await look_at_data(manager.store, manager.remote_containers.request, sources)
+        forecast = await PLANNING_THREADS.run(forecast_rollback, view.copy(), service, revision, now_ns)
     return json_response(forecast_view(forecast) | {"Losses": forecast.losses})
 
 

@@ -14,9 +14,11 @@ from shoal.api.views.deployments import deployment_view, progress_view
 from shoal.core.data.volumes.relative_folders import folder_paths
 from shoal.core.deployments import history
 from shoal.core.deployments.transitions import can_be_undone, state_after_request_to_undo
+from shoal.core.effects.data_facts import dropped_sources
 from shoal.errors import Conflict, InvalidArgument, NotFound
 from shoal.lib.json_types import Json
 from shoal.lib.threads import PLANNING_THREADS
+from shoal.manager.control.sightings import look_at_data
 from shoal.manager.deployments.rollback import RollbackPlan, RollbackRequest, plan_rollback
 from shoal.manager.images.needed import obstacles_of_release
 from shoal.model.actions import Action
@@ -116,6 +118,10 @@ async def roll_back(request: web.Request) -> web.Response:
     view = await read_view(request)
     if flag(request, "dryRun"):
         done = (await PLANNING_THREADS.run(plan, view.copy())).value
+        if sources := dropped_sources(done.effects):
+            # only then, since a node that has just died keeps the rollback waiting
+            await look_at_data(store, require_manager(request).remote_containers.request, sources)
+            done = (await PLANNING_THREADS.run(plan, view.copy())).value
     else:
         await require_manager(request).leader.sites.ask_before(view, stack)
         done = await store.update_many(plan, actor_of(request))

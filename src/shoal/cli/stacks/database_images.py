@@ -49,7 +49,9 @@ def newer_images(current: CurrentStack, stack: Stack, kept: Mapping[str, str], l
         outdated = [service for service in users if _digest_of(found.name) not in ("", _digest_of(kept[service]))]
         if outdated:
             remedy = "to get it, deploy with --resolve-image always"
-            yield Effect(text=f"A newer image {image} exists, but is kept from {listed_names(outdated)}; {remedy}")
+            yield Effect(
+                text=f"A newer image {image} exists, but a database keeps its own ({listed_names(outdated)}); {remedy}"
+            )
 
 
 def _image_of(spec: ReadOnlyJson) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from shoal.core.data.volumes.keeping import is_replaceable, with_keeping
 from shoal.core.data.volumes.kinds import VolumeKinds, named_mounts
@@ -16,23 +16,39 @@ from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
+from shoal.model.base import replace
 from shoal.model.objects import Service
+from shoal.model.stacks.effects import Effect, Evidence, Kind
 from shoal.model.volumes.kinds import VolumeKind
 from shoal.model.volumes.records import NODE_STAMPS
 
 
 def data_facts(before: SwarmView, after: SwarmView, live: Release, wanted: Release) -> DataFacts:
-    """The nodes must have been asked just now what their volumes hold."""
     removed = list(filter(None, map(before.service_named, sorted(live.specs.keys() - wanted.specs.keys()))))
     new = filter(None, map(after.service_named, wanted.specs.keys() - live.specs.keys())) if removed else ()
     programs = {service.spec.name: _program(before, service) for service in removed}
     programs |= {service.spec.name: _program(after, service) for service in new}
     return DataFacts(
-        unwritten=_unwritten(before),
         without_database={source for service in removed for source in _without_database(before, service)},
         deleted={service.spec.name: set(_deleted_paths(before, service)) for service in removed},
         programs=programs,
     )
+
+
+def dropped_sources(effects: Iterable[Effect]) -> set[str]:
+    """Return the volumes and folders whose mounts go."""
+    return {source for effect in effects if effect.kind == Kind.DATA_MOUNT_GOES for source in effect.names}
+
+
+def with_unwritten(view: SwarmView, effects: Iterable[Effect]) -> list[Effect]:
+    """Mark the mounts that go, and have nothing in them. Their nodes must have been asked just now."""
+    unwritten = _unwritten(view)
+    return [
+        replace(effect, evidence=(*effect.evidence, Evidence.UNWRITTEN))
+        if dropped_sources([effect]) & unwritten
+        else effect
+        for effect in effects
+    ]
 
 
 def _unwritten(view: SwarmView) -> set[str]:

@@ -20,16 +20,14 @@ from shoal.model.stacks.effects import Effect, Evidence, Kind
 
 
 class DataFacts(NamedTuple):
-    """What the swarm knows about the data of a deployment.
+    """What the swarm knows about the services that a deployment removes.
 
     Attributes:
-        unwritten: the volumes and folders in which their nodes have seen nothing.
-        without_database: those of removed services in which there is no database.
+        without_database: the volumes and folders of removed services in which there is no database.
         deleted: by removed service, the paths of the anonymous volumes that go with its tasks.
         programs: by removed or new service, what it runs.
     """
 
-    unwritten: Collection[str] = ()
     without_database: Collection[str] = ()
     deleted: Mapping[str, Collection[str]] = {}
     programs: Mapping[str, object] = {}
@@ -66,9 +64,7 @@ def mount_effects(live: Release, wanted: Release, facts: DataFacts) -> Iterator[
                     effect = replace(effect, remedy=remedy)
                 elif name not in sources and ValueKey(PROGRAM, name, "") not in live.values:
                     effect = replace(effect, evidence=(Evidence.UNDO_REMOVES_SERVICE,))
-                if mount.source in facts.unwritten:
-                    effect = replace(effect, evidence=(*effect.evidence, Evidence.UNWRITTEN))
-                elif mount.source in facts.without_database and name not in sources:
+                if mount.source in facts.without_database and name not in sources:
                     heirs = _possible_heirs(name, target, live, wanted, facts)
                     effect = effect if heirs else replace(effect, evidence=(*effect.evidence, Evidence.UNCLAIMED))
                 yield effect

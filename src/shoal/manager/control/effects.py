@@ -8,7 +8,7 @@ from functools import partial
 from shoal.core.deployments import history
 from shoal.core.deployments.undoing import kind_that_holds_back
 from shoal.core.effects.comparison import Circumstances, compare
-from shoal.core.effects.data_facts import data_facts
+from shoal.core.effects.data_facts import data_facts, with_unwritten
 from shoal.core.effects.harm import level_of
 from shoal.core.effects.keys import salted
 from shoal.core.effects.ledger import (
@@ -58,7 +58,7 @@ def effects_of_deployment(
         data=data_facts(before, after, live, wanted),
         digest_key=_ledger(before, stack).digest_key,
     )
-    return [*compare(live, wanted, known), *_effects_on_rollback(before, stack, live, wanted)]
+    return [*with_unwritten(before, compare(live, wanted, known)), *_effects_on_rollback(before, stack, live, wanted)]
 
 
 def _effects_on_rollback(view: View, stack: str, live: Release, wanted: Release) -> list[Effect]:
@@ -77,7 +77,7 @@ def effects_of_way_back(before: View, after: View, stack: str, *, is_of_hotfixes
     by_hand = {} if is_of_hotfixes else changed_by_hand(before, _updates(live, wanted))
     values = values_from_local_files(_ledger(before, stack), live)
     known = Circumstances(values, by_hand, (Evidence.WAY_BACK,), partial(_network, after))
-    return compare(live, wanted, known._replace(digest_key=_ledger(before, stack).digest_key))
+    return with_unwritten(before, compare(live, wanted, known._replace(digest_key=_ledger(before, stack).digest_key)))
 
 
 def losses_of_write(view: View, service: Service, changed: Service, evidence: tuple[str, ...] = ()) -> list[Effect]:

@@ -7,6 +7,7 @@ from functools import partial
 
 from shoal.core.dry_runs.addresses import lost_addresses
 from shoal.core.dry_runs.files import file_effects
+from shoal.core.effects.data_facts import with_unwritten
 from shoal.core.effects.keys import salted
 from shoal.core.effects.release import Release
 from shoal.core.orchestrate import global_, replicated
@@ -88,9 +89,8 @@ def forecast_rollback(view: View, service: Service, spec_version: int | None, no
     else:
         changed, warnings = requested_return(stage.view, service, spec_version, now_ns)
     stage.apply([Replace(object=changed)])
-    losses = tuple(
-        salted(losses_of_change(view, service, changed, Evidence.WAY_BACK), service.id, service.spec_version)
-    )
+    effects = with_unwritten(view, losses_of_change(view, service, changed, Evidence.WAY_BACK))
+    losses = tuple(salted(effects, service.id, service.spec_version))
     warnings = spec_warnings(stage.view, changed.spec) + warnings
     forecast = forecast_of(stage.view, service, changed, now_ns, tuple(warnings))
     return replace(_with_effects(stage.view, changed, forecast), losses=losses)
