@@ -24,7 +24,7 @@ def seconds_of(swarm, web):
     [
         ({}, "+", True),
         ({"volumes": ["data:/data"]}, "-", True),
-        ({"ports": [{"mode": "host", "published": 81, "target": 80}]}, "-", True),
+        ({"ports": [{"mode": "host", "host_ip": "0.0.0.0", "published": 81, "target": 80}]}, "-", True),
         ({"deploy": {"update_config": {"monitor": "10s"}}}, "+", True),
         ({"deploy": {"update_config": {"order": "stop-first"}}}, "-", True),
         ({"deploy": {"update_config": {"order": "stop-first", "failure_action": "pause"}}}, "-", False),

@@ -29,7 +29,7 @@ def test_only_its_time_or_a_person_starts_a_run(swarm, mode, tasks):
     assert "Nothing has changed" in deploy(swarm, report=job(mode=mode))
     deploy(swarm, report=job(2, mode=mode))
     swarm.shoal("rollback")
-    swarm.shoal("stack deploy --wait --resolve-image never")
+    swarm.shoal("stack deploy --accept-losses --wait --resolve-image never")
     swarm.promote("h2", "h3")
     swarm.change_leader()
     swarm.pass_seconds(20)

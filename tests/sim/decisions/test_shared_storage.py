@@ -343,7 +343,7 @@ def test_a_job_stays_off_the_disk_of_a_database_that_waits_for_its_node(swarm):
 def test_a_service_that_is_renamed_with_its_volume_never_runs_beside_the_old_one(swarm):
     deploy_project(swarm, "shop", {"db": database(variables=["STOPS_IN=8"])}, {"data": NFS})
     renamed = {"postgres": database(volumes=["pgdata:/data"])}
-    assert "two writers" in deploy_project(swarm, "shop", renamed, {"pgdata": NFS})
+    assert "two writers" in deploy_project(swarm, "shop", renamed, {"pgdata": NFS}, "--prune=false")
     beside_old = []
     swarm.world.witness.started = lambda run: beside_old.append(bool(swarm.places("shop_db")))
     deploy_project(swarm, "shop", renamed, {"pgdata": NFS}, "--prune --accept-losses")

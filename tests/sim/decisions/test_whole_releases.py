@@ -143,7 +143,7 @@ def test_a_hotfix_after_the_plan_is_not_overwritten_unseen(swarm):
     deploy(swarm, web=site(1))
     with at_request(SENDING, lambda: swarm.shoal("service update --env-add FIX=1 shop_web")):
         printed = deploy(swarm, web=site(2), fails=True)
-    assert ("has changed meanwhile" in printed, "--accept-losses" in printed) == (True, True)
+    assert ("has changed meanwhile" in printed, "--accept change-by-hand-goes:shop_web:" in printed) == (True, True)
     assert "FIX=1" in specs(swarm)["shop_web"].task_template.container_spec.env
 
 

@@ -93,7 +93,7 @@ def test_a_rollback_keeps_a_secret_that_was_rotated_by_hand(shop, way_back):
 )
 def test_a_person_may_leave_a_database_out_of_a_rollback(shop, answering, flag, answers, is_kept):
     shop.with_variables(RELEASE="2")
-    shop.deploy(shop.edit("db", command="serve --format 9"))
+    shop.deploy(shop.edit("db", image="busybox:9"))
     shop.swarm.journal.clear()
     printed = answering(shop.ann, f"rollback {flag}", answers)
     assert ("+shop_web.1" in shop.swarm.journal, "+shop_db.1" in shop.swarm.journal) == (True, not is_kept)
@@ -111,7 +111,7 @@ def test_a_person_may_keep_a_key_that_a_deployment_has_rotated(shop, answering, 
 
 
 def test_a_rollback_that_leaves_everything_out_fails(shop, answering):
-    shop.deploy(shop.edit("db", command="serve --format 9"))
+    shop.deploy(shop.edit("db", image="busybox:9"))
     assert "nothing was rolled back" in answering(shop.ann, "rollback", "\n", fails=True)
 
 
@@ -199,5 +199,5 @@ def test_the_dry_run_that_the_dashboard_shows_warns_of_a_rollback(shop):
     shop.deploy(shop.ann)
     before = facts_of(shop.swarm)
     said = shop.swarm.shoal("stack rollback --detach --to=1 shop --dry-run --accept-losses")
-    assert "\nwarning: production loses the live value of secret shop_payment_key" in said
+    assert "\nwarning: production would lose the live value of secret shop_payment_key" in said
     assert facts_of(shop.swarm) == before

@@ -165,7 +165,7 @@ def test_a_person_accepts_only_the_losses_that_the_page_has_shown(lab: Lab, page
     lab.node("m2").docker("service", "update", *QUICK, "--mount-add", "source=rows,target=/rows", "store")
     open_service(page, "store")
     page.find("[data-action=rollback]")
-    assert "production loses the data of store" in page.ask("rollback")
+    assert "production would lose the data of store" in page.ask("rollback")
     lab.node("m2").docker("service", "update", *QUICK, "--mount-add", "source=more,target=/more", "store")
     page.click("dialog button[value=yes]")
     page.find(".outcome.failed", "nothing was run")

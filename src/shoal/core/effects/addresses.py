@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from shoal.core.effects.release import Release
 from shoal.core.effects.wording import listed_names
@@ -58,15 +58,23 @@ def opened_databases(
 
 
 def opened_beside_routes(
-    live: Iterable[ServiceSpec], wanted: Iterable[ServiceSpec]
+    live: Sequence[ServiceSpec], wanted: Sequence[ServiceSpec]
 ) -> Iterator[tuple[str, PortConfig, Effect]]:
     """Like `opened_databases`, for the other ports that name no address. The caller knows that there is a route."""
-    were_open = {key_of(port) for spec in live for port in public_ports(spec)}
+    were_open = {key_of(port): _destination(spec, port) for spec in live for port in public_ports(spec)}
+    are_open = {key_of(port) for spec in wanted for port in public_ports(spec)}
+    # a port that only gets another number opens nothing
+    renumbered = {were_open[key] for key in were_open.keys() - are_open}
     for spec in wanted:
         for port in public_ports(spec):
-            if key_of(port) not in were_open and not addresses_of(spec, port) and not database_at(spec, port):
+            is_new = key_of(port) not in were_open and _destination(spec, port) not in renumbered
+            if is_new and not addresses_of(spec, port) and not database_at(spec, port):
                 text = f"{port_text(port)} of {spec.name} opens to everybody, past the routes and the hosts' firewalls"
                 yield spec.name, port, Effect(kind=Kind.PROTECTION_ENDS, text=text, names=(_port_name(spec, port),))
+
+
+def _destination(spec: ServiceSpec, port: PortConfig) -> tuple[str, str, int]:
+    return spec.name, port.protocol or "tcp", port.target_port
 
 
 def _port_name(spec: ServiceSpec, port: PortConfig) -> str:
