@@ -161,7 +161,7 @@ def test_actions_say_what_they_will_do_and_run_the_command_that_they_show(lab: L
 
 
 def test_a_person_accepts_only_the_losses_that_the_page_has_shown(lab: Lab, page: Page) -> None:
-    create(lab, "store", "busybox", "sleep", "1000")
+    create(lab, "store", "busybox", "sh", "-c", "touch /rows/a /more/a; exec sleep 1000")
     lab.node("m2").docker("service", "update", *QUICK, "--mount-add", "source=rows,target=/rows", "store")
     open_service(page, "store")
     page.find("[data-action=rollback]")

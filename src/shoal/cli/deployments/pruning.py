@@ -31,7 +31,7 @@ def services_to_prune(
     removed = [name for name in removable if flag or name in released]
     if (removed or (flag and orphans)) and not stack.services:
         raise InvalidArgument(
-            f"the files have no active service, so pruning would remove all of {stack.name}; "
+            f"the files have no active service, so --prune would remove all of {stack.name}; "
             f"to remove the stack, use `shoal stack rm {stack.name}`"
         )
     if left := [name for name in removable if name not in removed]:
