@@ -9,7 +9,6 @@ import base64
 import binascii
 import json
 import os
-import re
 import subprocess
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
@@ -33,8 +32,6 @@ HELPER_SECONDS = 30.0
 NOT_FOUND = "credentials not found"
 # user name with which a helper marks a token
 TOKEN_USER = "<token>"  # noqa: S105 - no secret
-
-_VARIABLE_IMAGE = re.compile(r"^\s*FROM\s+(--\S+\s+)*(?!-)[^\s/:]*\$", re.IGNORECASE | re.MULTILINE)
 
 RunHelper = Callable[[str, str], str]
 
@@ -67,16 +64,9 @@ class Logins:
         found = self._find(key_of(parse_reference(image).registry))
         return {AUTH_HEADER: base64.urlsafe_b64encode(json.dumps(found).encode()).decode()} if found else {}
 
-    def build_headers(self, dockerfile: str | None, images: Iterable[str] = ()) -> dict[str, str]:
-        """Return the header with the logins for Docker Hub and the registries in a Dockerfile.
-
-        That is all logins if the Dockerfile is unknown, or if a variable names a registry. A store of credentials may
-        have logins that the file doesn't list, so the registries of `images` are always looked up.
-        """
-        keys = {*self._section("auths"), *self._section("credHelpers"), *self._preferred}
-        if dockerfile is not None and not _VARIABLE_IMAGE.search(dockerfile):
-            keys = {key for key in keys if key == DEFAULT_KEY or _host_of(key) in dockerfile}
-        keys.update(key_of(parse_reference(image).registry) for image in images if is_image_reference(image))
+    def build_headers(self, images: Iterable[str]) -> dict[str, str]:
+        """Return the header with the logins for the registries of these images."""
+        keys = {key_of(parse_reference(image).registry) for image in images if is_image_reference(image)}
         found = {}
         for key in sorted(keys):
             try:

@@ -45,10 +45,19 @@ class ImageBuild(Struct):
     dockerfile: str = ""
     variables: dict[str, str] = {}
     bases: tuple[str, ...] = ()
+    # by context, the paths in it that git ignores and no file names
+    left_out: dict[str, tuple[str, ...]] = {}
+    # the live image may have been built with those paths, and would be no worse
+    may_reuse_whole: bool = False
 
     @property
     def context(self) -> str:
         return self.arguments[-1]
+
+    def other_contexts(self) -> dict[str, str]:
+        """Return the additional contexts that are folders, by their names."""
+        pairs = (value.partition("=")[::2] for value in self.flags().get("--build-context", ()))
+        return {name: path for name, path in pairs if path.startswith("/")}
 
     def flags(self) -> dict[str, list[str]]:
         """Return the values of each flag; a switch has none."""

@@ -27,7 +27,7 @@ from shoal.errors import InvalidArgument, NotFound, ShoalError
 from shoal.language.image_reference import has_registry, parse_reference
 from shoal.language.platform import platform_of
 from shoal.lib.supervise import gather
-from shoal.model.base import Spec
+from shoal.model.base import Spec, replace
 from shoal.model.containers.swarm_images import BuildInputs, SharedImage
 from shoal.model.tokens import DEPLOY
 
@@ -43,6 +43,8 @@ class Offer(Spec):
     digest: str = ""
     bases: tuple[str, ...] = ()
     must_build: bool = False
+    # that of the same build with the files that git ignores, as Shoal 0.9 has made it
+    earlier_digest: str = ""
 
 
 class Outcome(Spec):
@@ -61,13 +63,16 @@ async def reuse(request: web.Request) -> web.Response:
         _published_digest(context, names[0], credentials),
         *(_base(request, name, credentials) for name in (offer.bases if is_known else ())),
     )
-    digest = hashlib.sha256(f"{context.builder.machine} {offer.digest}".encode()).hexdigest() if is_known else ""
+    digest = _digest_here(context, offer.digest) if is_known else ""
     inputs = BuildInputs(digest=digest, bases=tuple(bases), published_digest=published)
     is_reused = False
     if not offer.must_build:
         # if the image can't be fetched, it is built
         with contextlib.suppress(ShoalError):
-            is_reused = await _reuse(context, names, inputs)
+            is_reused = await _reuse(context, names, inputs, inputs)
+            if not is_reused and is_known and offer.earlier_digest:
+                earlier = replace(inputs, digest=_digest_here(context, offer.earlier_digest))
+                is_reused = await _reuse(context, names, earlier, inputs)
     text = msgspec.json.encode(inputs).decode()
     return json_response({"IsReused": is_reused, "Inputs": text, "UncheckedBases": unchecked_bases(inputs)})
 
@@ -85,6 +90,10 @@ async def note_inputs(request: web.Request) -> web.Response:
     return empty_response(200)
 
 
+def _digest_here(context: ApiContext, digest: str) -> str:
+    return hashlib.sha256(f"{context.builder.machine} {digest}".encode()).hexdigest()
+
+
 def _names(request: web.Request) -> list[str]:
     names = [parse_reference(name).with_default_tag() for name in request.query.getall("t", ())]
     if not names or any(name.digest for name in names):
@@ -97,10 +106,10 @@ def _builds(context: ApiContext, name: str) -> list[SharedImage]:
     return known_builds(manager.store.view, name) if manager is not None else []
 
 
-async def _reuse(context: ApiContext, names: Sequence[str], inputs: BuildInputs) -> bool:
+async def _reuse(context: ApiContext, names: Sequence[str], sought: BuildInputs, inputs: BuildInputs) -> bool:
     """Each name keeps its own build if it has one, so that no service gets another image."""
     builder = context.builder
-    repeats = {name: [each for each in _builds(context, name) if is_repeat(inputs, each.inputs)] for name in names}
+    repeats = {name: [each for each in _builds(context, name) if is_repeat(sought, each.inputs)] for name in names}
     shared = [image for images in repeats.values() for image in images]
     if not shared or builder.swarm is None:
         return False

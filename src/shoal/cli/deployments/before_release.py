@@ -19,12 +19,14 @@ from shoal.cli.deployments.reading import Request, read_draft
 from shoal.cli.deployments.uploading import build_and_upload
 from shoal.cli.services.one_off import one_off_request, run_one_off
 from shoal.cli.session import connect
+from shoal.cli.stacks.build_ignored import decided_builds
 from shoal.cli.stacks.build_images import build_images
 from shoal.cli.stacks.files import load_project, read_project
 from shoal.cli.stacks.git.checkout import Checkout
 from shoal.cli.stacks.image_choices import warn_of_replaced_images
 from shoal.cli.stacks.options import LoginSending, project_selection, stack_options
 from shoal.cli.stacks.project_files.uploads import deployed_files, shown
+from shoal.cli.stacks.state import read_live_release
 from shoal.cli.stacks.stored_env_file import announce_stored
 from shoal.cli.stacks.stored_variables import stored_variables
 from shoal.compose.builds import image_builds, with_bases
@@ -54,6 +56,7 @@ def build_stack(given: Json, stack: str, services: Sequence[str]) -> None:
         click.echo("No service has a build section.")
     options = [option for option, key in (("--no-cache", "no_cache"), ("--pull", "pull")) if given[key]]
     chosen = with_bases(list(builds.values()), services or builds)
+    chosen = decided_builds(project, chosen, read_live_release(connect(), stack))
     warn_of_replaced_images(connect(), project, chosen)
     build_images(connect(), (replace(build, arguments=(*options, *build.arguments)) for build in chosen))
 

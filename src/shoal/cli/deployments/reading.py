@@ -11,13 +11,16 @@ from shoal.cli.deployments.effects.consent import Consent, has_person, says_yes
 from shoal.cli.deployments.effects.own_checks import with_own_checks
 from shoal.cli.deployments.policy import DeploymentPolicy
 from shoal.cli.session import connect
+from shoal.cli.stacks.build_ignored import without_ignored_files
 from shoal.cli.stacks.check import StackCheckResult, check_with_swarm
 from shoal.cli.stacks.files import load_stack
 from shoal.cli.stacks.image_choices import ImageChoices, choose_images, read_image_wishes
 from shoal.cli.stacks.losses.comparison import ReleaseComparison, deployed_mount_names
 from shoal.cli.stacks.losses.outcome import ComparisonOutcome, compare_release
 from shoal.cli.stacks.options import StackOptions
+from shoal.cli.stacks.project_files.checkouts_on_nodes import exposed_file_obstacles
 from shoal.cli.stacks.project_files.deliveries import decide_deliveries
+from shoal.cli.stacks.project_files.left_out import announce_left_out, left_out_obstacles, left_out_of_mounts
 from shoal.cli.stacks.project_files.private_files import private_file_remarks
 from shoal.cli.stacks.project_files.read_only import with_project_files
 from shoal.cli.stacks.project_files.uploads import MountContent, Upload
@@ -146,7 +149,8 @@ def _adapted_to_swarm(request: Request) -> Draft:
         if not shows_all_warnings:
             print_warning_lines(warning for warning in desired.warnings if is_new(warning, current.live))
         images = choose_images(current, project, desired, wishes, problems)
-        builds = (*images.builds, *recipe_builds(current.client, project, renews=options.renews_recipes))
+        own_builds, left_out = without_ignored_files(project, desired.file_choices, images.builds, current.live)
+        builds = (*own_builds, *recipe_builds(current.client, project, renews=options.renews_recipes))
         current.built = images.local_images | {build.image for build in builds}
         current.obstacles += recipe_obstacles(project, desired, current)
         removed = _services_to_prune(project, desired, current, options.prunes)
@@ -161,6 +165,7 @@ def _adapted_to_swarm(request: Request) -> Draft:
         new_folders = [path for path, _ in findings.folders]
         writable = WritableMounts(project, desired, current, new_folders)
         desired = replace(desired, filled_paths=tuple(writable.filled))
+        exposed = exposed_file_obstacles(project, desired, current)
     except ShoalError:
         # an error in the files may be the cause, so it comes first
         raise_file_errors(problems, desired, invalid)
@@ -171,11 +176,12 @@ def _adapted_to_swarm(request: Request) -> Draft:
     if invalid or problems.messages:
         raise_file_errors(problems, desired, findings.obstacles)
     uploads, mounts = [*uploads, *writable.uploads], copies | writable.contents
-    undecided, warnings = private_file_remarks(
-        mounts, deployed_mount_names(current, current.by_kind["service"]), current.live
-    )
+    deployed_mounts = deployed_mount_names(current, current.by_kind["service"])
+    undecided, warnings = private_file_remarks(mounts, deployed_mounts, current.live)
+    left_out += left_out_of_mounts(project, copies, deployed_mounts, current.live)
+    announce_left_out(left_out)
     findings = findings._replace(warnings=[*findings.warnings, *warnings])
-    obstacles = [*writable.obstacles, *undecided]
+    obstacles = [*writable.obstacles, *undecided, *exposed, *left_out_obstacles(left_out)]
     return Draft(
         request, project, desired, current, findings, images, builds, removed, writable, uploads, mounts, obstacles
     )

@@ -14,7 +14,7 @@ from shoal.compose.builds import ImageBuild
 
 def build_and_upload(draft: Draft, build: Callable[[Client, Sequence[ImageBuild]], None] | None = None) -> None:
     """Leave out what a refusal would waste. Raises ShoalError."""
-    if not draft.is_refused and not draft.current.obstacles:
+    if not draft.is_refused and not draft.current.obstacles and not draft.mount_obstacles:
         if draft.builds and draft.request.consent.asks:
             # a build takes long, and may fail for lack of these very files
             obtain_consent(draft.request.consent, draft.checkout_effects)

@@ -17,7 +17,6 @@ import click
 
 from shoal.cli.daemon_address import chosen_tls
 from shoal.cli.token_variable import TOKEN_VARIABLE
-from shoal.cli.windows import local_path
 from shoal.client.connection import Client, RemoteError
 from shoal.client.local_listener import serve, splice
 from shoal.compose.builds import ImageBuild, as_one_build, equal_builds
@@ -90,13 +89,14 @@ def _can_use_buildx() -> bool:
 
 def _build_with_docker(client: Client, build: ImageBuild) -> str:
     """Return the image's id, since another build may take its tag at any time."""
+    from shoal.cli.stacks.build_staging import docker_arguments
     from shoal.cli.stacks.direct_build import check_ignore_files
 
     check_ignore_files(build)
     try:
         with _docker_flags(client) as flags, tempfile.TemporaryDirectory(prefix="shoal-") as folder:
             id_file = Path(folder, "image-id")
-            command = ["docker", *flags, "build", f"--iidfile={id_file}", *map(local_path, build.arguments)]
+            command = ["docker", *flags, "build", f"--iidfile={id_file}", *docker_arguments(build, Path(folder))]
             # `stack run` keeps the standard streams for its command
             done = subprocess.run(
                 command,

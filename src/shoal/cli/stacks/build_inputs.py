@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+from contextlib import suppress
 from http import HTTPStatus
 
 import click
@@ -17,7 +18,7 @@ from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.paths import is_remote
 from shoal.core.build.inputs import base_names
 from shoal.errors import ShoalError
-from shoal.language.image_reference import parse_reference
+from shoal.language.image_reference import has_registry, parse_reference
 
 # with these, a build reads more than its context, or does more than make an image
 _ALWAYS_BUILT = ("--build-context", "--cache-to", "--no-cache-filter")
@@ -32,16 +33,18 @@ class BuildOffer:
     def __init__(self, client: Client, build: ImageBuild) -> None:
         self._client, self._build = client, build
         self._query = {"t": tuple(build.flags()["--tag"])}
-        self._inputs = ""
+        self._inputs = self._earlier_digest = ""
         self._local: LocalBuild | None = None
         self._versions: list[tuple[str, int, int]] = []
 
     def is_taken(self) -> bool:
         """Have the node name an image with these inputs. Return whether there is one."""
-        digest, bases, dockerfile = self._describe()
+        digest, bases = self._describe()
         must_build = any(flag in self._build.flags() for flag in _RENEWING)
-        body = {"Digest": digest, "Bases": bases, "MustBuild": must_build}
-        headers = read_logins().build_headers(dockerfile, [*bases, self._build.image])
+        body = {"Digest": digest, "Bases": bases, "MustBuild": must_build, "EarlierDigest": self._earlier_digest}
+        # the node also asks what the image's own registry has under its name
+        is_published = has_registry(parse_reference(self._build.image).familiar)
+        headers = read_logins().build_headers([*bases, self._build.image] if is_published else bases)
         try:
             answer = self._client.post("/shoal/build/reuse", body, self._query, headers)
         except RemoteError as error:
@@ -60,23 +63,27 @@ class BuildOffer:
         if self._inputs and image_id and self._are_files_unchanged():
             self._client.post("/shoal/build/inputs", {"ImageId": image_id, "Inputs": self._inputs}, self._query)
 
-    def _describe(self) -> tuple[str, list[str], str | None]:
-        """Return the digest, the bases and the Dockerfile. The build itself reports what can't be read."""
+    def _describe(self) -> tuple[str, list[str]]:
+        """Return the digest and the bases. The build itself reports what can't be read."""
         build, flags = self._build, self._build.flags()
         if is_remote(build.context) or any(flag in flags for flag in _ALWAYS_BUILT):
-            return "", [], None
+            return "", []
         try:
             local, arguments = read_local_build(build), build_arguments(build)
             dockerfile = local.dockerfile
             if (bases := base_names(dockerfile, arguments)) is None:
-                return "", [], dockerfile
+                return "", []
             options = {flag: values for flag, values in flags.items() if flag not in _IGNORED}
             settings = (dockerfile, arguments, options, os.environ.get("DOCKER_DEFAULT_PLATFORM"))
-            digest, self._versions = _digest_of_context(local, json.dumps(settings, sort_keys=True))
+            text = json.dumps(settings, sort_keys=True)
+            digest, self._versions = _digest_of_context(local, text)
+            if build.may_reuse_whole and build.left_out:
+                with suppress(ShoalError, OSError):
+                    self._earlier_digest, _ = _digest_of_context(local._replace(rules=local.rules.without(())), text)
         except (ShoalError, OSError):
-            return "", [], None
+            return "", []
         self._local = local
-        return digest, bases, dockerfile
+        return digest, bases
 
     def _are_files_unchanged(self) -> bool:
         if self._local is None:

@@ -26,7 +26,7 @@ from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.paths import is_remote
 from shoal.core.build.context_delta import MEDIA_TYPE, Part, encode_delta
 from shoal.core.build.ignore import IgnoreRules, check_docker_can_read
-from shoal.core.build.inputs import named_images
+from shoal.core.build.inputs import pulled_images
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.image_reference import parse_reference
 from shoal.language.stack_labels import DEPLOYMENT_HEADER
@@ -68,9 +68,10 @@ def build_directly(client: Client, build: ImageBuild) -> str:
     query = {**_query(build), "buildargs": arguments}
     if is_remote(build.context):
         query = {**query, "remote": build.context, "dockerfile": named}
-        return _post(client, build, query, b"", logins.build_headers(None))
+        # nothing here tells its base images, so it gets no logins
+        return _post(client, build, query, b"", {})
     context, dockerfile, rules, view = read_local_build(build)
-    headers = {"Content-Type": MEDIA_TYPE, **logins.build_headers(dockerfile, named_images(dockerfile, arguments))}
+    headers = {"Content-Type": MEDIA_TYPE, **logins.build_headers(pulled_images(dockerfile, arguments))}
     # without the tag, which may be another for each commit
     kept = f"{parse_reference(build.image).name} {build.service}"
     image_ids: list[str] = []
@@ -90,7 +91,8 @@ def read_local_build(build: ImageBuild) -> LocalBuild:
     try:
         file = None if build.dockerfile else _dockerfile(context, build.flags().get("--file", [""])[0])
         dockerfile = decode_text(followed(file).read_bytes(), str(file)) if file else build.dockerfile
-        return LocalBuild(context.resolve(), dockerfile, read_rules(context, file), GitView(context))
+        rules = read_rules(context, file).without(build.left_out.get(build.context, ()))
+        return LocalBuild(context.resolve(), dockerfile, rules, GitView(context))
     except OSError as error:
         raise InvalidArgument(
             f"service {build.service}: build: cannot read {error.filename}: {error.strerror}"

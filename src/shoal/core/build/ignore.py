@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from shoal.errors import InvalidArgument
@@ -42,16 +42,24 @@ class Verdict(NamedTuple):
 
     is_ignored: bool = False
     matched: frozenset[int] = frozenset()
+    is_left_out: bool = False
 
 
 class IgnoreRules:
     """Judges the paths of a tree from the top down, as Docker does. The last pattern that matches decides."""
 
-    def __init__(self, patterns: Sequence[str]) -> None:
+    def __init__(self, patterns: Sequence[str], left_out: Collection[str] = ()) -> None:
+        self.patterns, self._left_out = patterns, frozenset(left_out)
         self._rules = [(each.startswith("!"), _expression(each.removeprefix("!"))) for each in patterns]
-        self._exceptions = [each[1:] for each in patterns if each.startswith("!")]
+        self.exceptions = [each[1:] for each in patterns if each.startswith("!")]
+
+    def without(self, paths: Collection[str]) -> IgnoreRules:
+        """Return rules that also exclude these very paths, whatever the exceptions say."""
+        return IgnoreRules(self.patterns, paths)
 
     def judge(self, path: str, parent: Verdict) -> Verdict:
+        if parent.is_left_out or path in self._left_out:
+            return Verdict(is_ignored=True, is_left_out=True)
         ignored, matched = False, parent.matched
         for position, (is_exception, expression) in enumerate(self._rules):
             # Docker skips a pattern that would change nothing, which then doesn't count below the path either
@@ -61,7 +69,7 @@ class IgnoreRules:
 
     def may_include_below(self, directory: str) -> bool:
         """Whether an exception can apply to anything in an excluded directory."""
-        for pattern in self._exceptions:
+        for pattern in self.exceptions:
             fixed = _WILDCARD.split(pattern)[0]
             spans_names = any(mark in pattern[len(fixed) :] for mark in ("/", "**", "["))
             if fixed.startswith(f"{directory}/") or (spans_names and directory.startswith(fixed)):

@@ -13,6 +13,9 @@ _FROM = re.compile(r"FROM\s+(?:--\S+\s+)*(?P<base>\S+)(?:\s+AS\s+(?P<stage>\S+))
 _OTHER_IMAGE = re.compile(r"(?:--from=|--mount=\S*\bfrom=)([^\s,]+)", re.IGNORECASE)
 _FETCH = re.compile(r"ADD\s+(?:--\S+\s+)*+.*(://|@|\$)", re.IGNORECASE)
 _VARIABLE = re.compile(r"\$(?:(?P<bare>\w+)|\{(?P<name>\w+)(?::-(?P<default>[^${}]*))?\})")
+_IF_SET = re.compile(r"\$\{(?P<name>\w+):\+(?P<text>[^${}]*)\}")
+_ANY_VARIABLE = re.compile(r"\$(?:\{[^}]*\}|\w+)")
+_FRONTEND = re.compile(r"^#\s*syntax\s*=\s*(\S+)", re.IGNORECASE | re.MULTILINE)
 
 
 def base_names(dockerfile: str, arguments: Mapping[str, str]) -> list[str] | None:
@@ -30,28 +33,36 @@ def named_images(dockerfile: str, arguments: Mapping[str, str]) -> list[str]:
     for instruction in instructions_of(dockerfile):
         word, *rest = instruction.split()
         if start := _FROM.fullmatch(instruction):
-            name = _expanded(start["base"], values)
+            name = expanded(start["base"], values)
             used += [] if name.lower() in stages else [name]
             stages.add((start["stage"] or "scratch").lower())
             has_begun = True
         elif word.upper() == "ARG" and not has_begun:
             for name, _, default in (each.partition("=") for each in rest):
                 if name in arguments or default:
-                    values[name] = arguments.get(name, _expanded(default, values))
+                    values[name] = arguments.get(name, expanded(default, values))
         else:
             others = _OTHER_IMAGE.findall(instruction)
             used += [name for name in others if name.lower() not in stages and not name.isdecimal()]
     return used
 
 
-def _expanded(text: str, values: Mapping[str, str]) -> str:
+def pulled_images(dockerfile: str, arguments: Mapping[str, str]) -> list[str]:
+    """Return the images for whose registries a build may need a login. Only BuildKit knows `$TARGETARCH`."""
+    names = [*named_images(dockerfile, arguments), *_FRONTEND.findall(dockerfile)]
+    # in `${PREFIX}python`, a variable without a value leaves a name of Docker Hub
+    return [_ANY_VARIABLE.sub("unknown", name) for name in names if not name.startswith("$") or "/" not in name]
+
+
+def expanded(text: str, values: Mapping[str, str]) -> str:
     """An unknown variable stays, which makes the text no name of an image."""
 
     def value(match: re.Match[str]) -> str:
         name = match["bare"] or match["name"]
         return values.get(name) or match["default"] or values.get(name, match[0])
 
-    return _VARIABLE.sub(value, text.replace('"', "").replace("'", ""))
+    text = _VARIABLE.sub(value, text.replace('"', "").replace("'", ""))
+    return _IF_SET.sub(lambda match: match["text"] if values.get(match["name"]) else "", text)
 
 
 def unchecked_bases(inputs: BuildInputs) -> list[str]:

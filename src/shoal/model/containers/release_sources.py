@@ -85,6 +85,8 @@ class ReleaseSources(Spec):
     mounts: dict[str, SourceFiles] = {}
     contexts: dict[str, SourceFiles] = {}
     settings: SourceFiles = SourceFiles()
+    # commands of 0.9 send a whole context
+    leaves_ignored_files_out: bool = False
 
     # of the warnings about its files, which the next deployment doesn't repeat
     warning_digests: tuple[str, ...] = ()

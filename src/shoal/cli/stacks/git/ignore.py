@@ -14,9 +14,10 @@ import unicodedata
 from collections.abc import Iterable
 from pathlib import Path
 
-from shoal.cli.stacks.git.folders import GitFolders
+from shoal.cli.stacks.git.folders import GitFolders, git_folders
 from shoal.cli.stacks.git.running import run_git
-from shoal.cli.stacks.git.work_trees import WorkTree
+from shoal.cli.stacks.git.work_trees import WorkTree, copy_around, work_tree_of
+from shoal.core.project_files.repositories import GIT, IGNORE_RULES
 
 _SUBMODULE_MODE = "160000"
 _IGNORES_CASE = ("--type=bool", "core.ignorecase")
@@ -42,6 +43,10 @@ class Unignored:
         key = self._key(file)
         return key in self._listed or key in self._folders
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._listed
+
     def is_other_checkout(self, folder: str) -> bool:
         """Git lists a submodule or a nested repository like a file, without its content."""
         return self._key(folder) in self._checkouts
@@ -53,6 +58,58 @@ class Unignored:
         # on a Mac, git composes the accents that the disk has apart
         composed = unicodedata.normalize("NFC", path)
         return composed.lower() if self._ignores_case else composed
+
+
+class GitRules:
+    """Says what git ignores in and around a resolved folder. It asks git only when it must, and raises OSError.
+
+    No rules count in a folder of which git has nothing, since whoever names it means its content. Nor do any without
+    git, as in a job of CI, whose clone has no ignored files.
+    """
+
+    def __init__(self, root: Path, project: Path) -> None:
+        self._root, self._project = root, project
+        self._listings: dict[Path, Unignored | None] = {}
+
+    def has(self, file: Path) -> bool:
+        """Whether git is known not to ignore a file."""
+        listing = self._listing(file.parent)
+        return listing is not None and listing.has(str(file))
+
+    def ignores(self, file: Path) -> bool:
+        listing = self._listing(file.parent)
+        if listing is None or listing.is_empty or listing.has(str(file)):
+            return False
+        # git lists no empty folder
+        return file.is_symlink() or not file.is_dir() or any(files for _, _, files in os.walk(file))
+
+    def _listing(self, folder: Path) -> Unignored | None:
+        if folder not in self._listings:
+            is_root = self._root not in folder.parents
+            outer = None if is_root else self._listing(folder.parent)
+            has_git = os.path.lexists(folder / GIT)
+            try:
+                self._listings[folder] = listing_in(folder, outer, self._project, is_root=is_root, has_git=has_git)
+            except FileNotFoundError:
+                self._listings[folder] = None
+        return self._listings[folder]
+
+
+def listing_in(
+    folder: Path, outer: Unignored | None, project: Path, *, is_root: bool, has_git: bool
+) -> Unignored | None:
+    """Return the list that counts in a folder. A `.git` that is no repository doesn't end the `outer` one.
+
+    Raises like `unignored`.
+    """
+    if has_git and (repository := git_folders(folder)):
+        return unignored(folder, WorkTree(folder, repository))
+    if is_root or (outer is None and (has_git or os.path.lexists(folder / IGNORE_RULES))):
+        tree = work_tree_of(folder) or copy_around(folder, project)
+        outer = None if tree is None else unignored(folder, tree)
+    if outer is not None and outer.is_other_checkout(str(folder)):
+        return unignored(folder, WorkTree(folder))
+    return outer
 
 
 def unignored(folder: Path, tree: WorkTree) -> Unignored:

@@ -317,6 +317,7 @@ class ReleaseComparison:
             mounts=kept_mounts | {name: here.files for name, here in self._mounts.items()},
             contexts=kept_contexts | {name: here.files for name, here in self._contexts.items()},
             settings=self._settings.files,
+            leaves_ignored_files_out=True,
         )
         return within_limits(sources)
 

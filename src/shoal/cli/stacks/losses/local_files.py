@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli.stacks.build_context import included, read_rules
+from shoal.cli.stacks.direct_build import build_arguments
 from shoal.cli.stacks.git.checkout import resolved
 from shoal.cli.stacks.losses.git_files import GitFiles, project_path, read_git_files
 from shoal.cli.stacks.project_files.uploads import MountContent
@@ -21,10 +22,10 @@ from shoal.cli.windows import local_path
 from shoal.compose.builds import ImageBuild
 from shoal.compose.loading.paths import is_remote
 from shoal.compose.loading.project import Project
+from shoal.core.build.copies import copied_patterns, is_copied
 from shoal.core.build.ignore import IgnoreRules, Verdict
-from shoal.core.losses.contexts import copied_patterns, is_copied, may_be_setting
 from shoal.core.losses.files import LFS, LocalFiles
-from shoal.core.losses.generated import is_leftover
+from shoal.core.losses.generated import is_in_build_folder, is_leftover
 from shoal.core.losses.listings import DIGEST_CHARACTERS, entry_for, folders_around, with_folders
 from shoal.core.project_files.merging import winner_of
 from shoal.core.project_files.repositories import is_git_name
@@ -164,12 +165,7 @@ def files_of_contexts(
     found = {}
     for build in builds:
         flags = build.flags()
-        contexts = [build.context]
-        for value in flags.get("--build-context", ()):
-            path = value.partition("=")[2]
-            if path.startswith("/"):
-                contexts.append(path)
-        for context in contexts:
+        for context in (build.context, *build.other_contexts().values()):
             name, root = posixpath.relpath(context, project.directory), Path(local_path(context))
             if is_remote(context) or name not in names_in_project(project):
                 continue
@@ -178,12 +174,12 @@ def files_of_contexts(
                 dockerfile = Path(local_path(flags["--file"][0]))
             # the build itself reports what can't be read
             with suppress(OSError, ShoalError):
-                own_rules = read_rules(root, dockerfile)
+                own_rules = read_rules(root, dockerfile).without(build.left_out.get(context, ()))
                 rules.setdefault(name, []).append(own_rules)
                 if context == build.context:
                     text = build.dockerfile or read_user_text(dockerfile)
                     own_path = Path(os.path.relpath(dockerfile, root)).as_posix()
-                    copied.setdefault(name, []).extend([own_path, *copied_patterns(text)])
+                    copied.setdefault(name, []).extend([own_path, *copied_patterns(text, build_arguments(build))])
                 else:
                     copied.setdefault(name, []).append(".")
     for name, ignore_rules in rules.items():
@@ -209,7 +205,7 @@ class _ContextRules(NamedTuple):
             for step in (*folders_around(inner), inner):
                 if step:
                     verdict = rules.judge(step.rstrip("/"), verdict)
-            if not verdict.is_ignored or rules.may_include_below(inner):
+            if not verdict.is_ignored or (rules.may_include_below(inner) and not verdict.is_left_out):
                 return True
         return False
 
@@ -217,9 +213,10 @@ class _ContextRules(NamedTuple):
         return is_copied(_inner_path(self.name, path), self.copied)
 
     def may_need(self, path: str) -> bool:
-        """Decide about a path that git doesn't have."""
-        slash = "/" if path.endswith("/") else ""
-        return path not in self.settings and may_be_setting(_inner_path(self.name, path) + slash, self.copied)
+        """Decide about a path that git doesn't have. A build makes its own `dist`, or fails."""
+        inner = _inner_path(self.name, path) + ("/" if path.endswith("/") else "")
+        is_for_tools = is_leftover(inner) or is_in_build_folder(inner)
+        return path not in self.settings and not is_for_tools and self.is_copied(path)
 
 
 def names_in_project(project: Project) -> set[str]:

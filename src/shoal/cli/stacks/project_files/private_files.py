@@ -22,21 +22,26 @@ from shoal.core.project_files.private import is_env_file_name, may_have_file
 from shoal.model.deployments import LiveRelease, Remark
 
 
-def withheld_files(project: Project, stack: Stack, sending: Collection[str]) -> dict[Path, str]:
-    """Return the reasons by real path. `sending`: the choices that let a private file into this kind of mount."""
+def private_files(project: Project) -> set[Path]:
+    """Return the real paths of the env files and the files of secrets."""
     names = set(project.private_files)
     with contextlib.suppress(OSError):
         # those of other stages, and of backups, are read by other commands
         beside = Path(local_path(project.directory)).iterdir()
         names.update(posixpath.join(project.directory, file.name) for file in beside if is_env_file_name(file.name))
-    found = {file: PRIVATE for file in map(_real_path, names) if file.exists() and not file.is_dir()}
+    return {file for file in map(real_path, names) if file.exists() and not file.is_dir()}
+
+
+def withheld_files(project: Project, stack: Stack, sending: Collection[str]) -> dict[Path, str]:
+    """Return the reasons by real path. `sending`: the choices that let a private file into this kind of mount."""
+    found = dict.fromkeys(private_files(project), PRIVATE)
     for path, choice in stack.file_choices.items():
         if choice in sending:
-            found.pop(_real_path(path), None)
-    return found | {_real_path(path): OMITTED for path, choice in stack.file_choices.items() if choice == OMIT}
+            found.pop(real_path(path), None)
+    return found | {real_path(path): OMITTED for path, choice in stack.file_choices.items() if choice == OMIT}
 
 
-def _real_path(path: str) -> Path:
+def real_path(path: str) -> Path:
     file = Path(local_path(path)).expanduser()
     try:
         return followed(file).resolve()

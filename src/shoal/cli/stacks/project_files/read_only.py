@@ -13,13 +13,16 @@ import hashlib
 import posixpath
 import stat
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import click
+import msgspec
 
 from shoal.cli.stacks.project_files.folder_content import checkout_umask
-from shoal.cli.stacks.project_files.private_files import withheld_files
-from shoal.cli.stacks.project_files.scanning import OMITTED, PRIVATE, REPOSITORY, Form, Scan
+from shoal.cli.stacks.project_files.ignored_files import unnamed_in_mount
+from shoal.cli.stacks.project_files.private_files import real_path, withheld_files
+from shoal.cli.stacks.project_files.scanning import IGNORED, OMITTED, PRIVATE, REPOSITORY, Form, Scan
 from shoal.cli.stacks.project_files.served_repositories import (
     has_repositories_in_image,
     is_deployed_as_image,
@@ -34,17 +37,21 @@ from shoal.compose.file_choices import KEY, SEND
 from shoal.compose.loading.encryption import is_encrypted
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
+from shoal.core.losses.generated import is_leftover
 from shoal.core.project_files.delivery import EMPTIED, SEEMS_READ, Delivery, Way
 from shoal.core.project_files.rights import usual_mode, with_usual_modes
 from shoal.core.project_files.signatures import digest_of, signature
+from shoal.core.services.database_images import is_database_server
 from shoal.core.validation.payload import MAX_SECRET_BYTES
 from shoal.language.file_archive import ARCHIVE_UID, PROJECT_FILE_LABEL, Entry, pack
+from shoal.language.golang_json import decode_body
 from shoal.language.host_paths import is_within
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
 from shoal.lib.user_text import lenient_text
 from shoal.model.base import replace
 from shoal.model.containers.project_files import PROJECT, SentFiles
+from shoal.model.specs import ServiceSpec
 from shoal.model.status.finding import listed
 
 EMPTY_FOLDER = [Entry("", 0o755, None)]
@@ -64,15 +71,18 @@ def with_project_files(
     for source in sources:
         try:
             is_emptied = deliveries[source] == EMPTIED
-            scan = _scan(project, stack, source, Form.ARCHIVE)
+            withheld = _withheld(project, stack, current, source)
+            scan = _scan(project, stack, source, Form.ARCHIVE, withheld)
             entries = _as_secret(project, stack, current, source, scan, is_emptied=is_emptied)
             if entries is not None:
                 signatures = _signatures(entries)
             else:
-                upload = _as_image(project, stack, current, source)
+                upload = _as_image(project, stack, current, source, scan.in_form(Form.IMAGE))
                 uploads.append(upload)
                 scan, signatures = upload.scan, upload.scan.files
-            contents[_name(project, source)] = MountContent(signatures, is_emptied=is_emptied, withheld=scan.withheld)
+            contents[_name(project, source)] = MountContent(
+                signatures, is_emptied=is_emptied, withheld=scan.withheld, mount_points=scan.mount_points
+            )
         except (OSError, ValueError, RuntimeError) as error:
             click.echo(f"warning: {source} is not sent, so the nodes need their own: {error}", err=True)
     # a mount without :ro is a copy only by a guess, which is mentioned whenever its files are sent
@@ -93,12 +103,40 @@ def _name(project: Project, source: str) -> str:
     return posixpath.relpath(source, project.directory)
 
 
-def _scan(project: Project, stack: Stack, source: str, form: Form, *, withholds: bool = True) -> Scan:
+def _scan(project: Project, stack: Stack, source: str, form: Form, withheld: Mapping[Path, str]) -> Scan:
     sent = (path for path, choice in stack.file_choices.items() if choice == SEND and is_within(path, source))
     forced = [path[len(source) + 1 :] for path in sent]
-    withheld = withheld_files(project, stack, (SEND, PROJECT)) if withholds else {}
     root, directory = Path(local_path(source)), Path(local_path(project.directory))
     return Scan(root, directory, form, forced, withheld, set(_mount_points(stack, source)))
+
+
+def _withheld(project: Project, stack: Stack, current: CurrentStack, source: str) -> dict[Path, str]:
+    """Return the reasons by real path, for what a read-only mount doesn't get."""
+    private = withheld_files(project, stack, (SEND, PROJECT))
+    unnamed = unnamed_in_mount(project, stack, source, (SEND, PROJECT))
+    withheld = {real_path(source) / path: why for path, why in unnamed.items()} | private
+    only_leftovers = bool(unnamed) and all(
+        is_leftover(path) for path in unnamed if real_path(source) / path not in private
+    )
+    if only_leftovers and _has_database(stack, source):
+        # dropping the leftovers that it has got must not restart a database
+        whole = _scan(project, stack, source, Form.ARCHIVE, private)
+        if _is_deployed(stack, current, _name(project, source), whole):
+            return private
+    return withheld
+
+
+def _has_database(stack: Stack, source: str) -> bool:
+    users = (spec for spec in stack.services.values() if any(each["Source"] == source for each in bind_mounts(spec)))
+    return any(is_database_server(decode_body(msgspec.json.encode(spec), ServiceSpec)) for spec in users)
+
+
+def _is_deployed(stack: Stack, current: CurrentStack, name: str, scan: Scan) -> bool:
+    secrets = (each for service in current.by_kind["service"] for each in deployed_secrets(current, service))
+    with suppress(OSError, ValueError):
+        if _secret_name(stack, pack(scan.entries() or [])[1]) in {each["SecretName"] for each in secrets}:
+            return True
+    return is_deployed_as_image(scan.in_form(Form.IMAGE), deployed_files(current, name))
 
 
 def _mount_points(stack: Stack, source: str) -> Iterator[str]:
@@ -115,7 +153,7 @@ def _mount_points(stack: Stack, source: str) -> Iterator[str]:
 def _check_left_out(scan: Scan, name: str) -> None:
     """A read-only mount is sent whole or not at all, except for repositories and withheld files. Raises ValueError."""
     for path, why in scan.left_out.items():
-        if why not in (REPOSITORY, PRIVATE, OMITTED):
+        if why not in (REPOSITORY, PRIVATE, OMITTED, IGNORED):
             raise ValueError(f"{shown(name, path)}: {why}; replace it with a copy")
 
 
@@ -162,7 +200,7 @@ def _as_secret(
     if len(data) >= MAX_SECRET_BYTES:
         return None
     deployed = deployed_files(current, name)
-    if path.exists() and has_repositories_in_image(_scan(project, stack, source, Form.IMAGE), deployed):
+    if path.exists() and has_repositories_in_image(scan.in_form(Form.IMAGE), deployed):
         return None
     _warn_of_repositories(scan, name, is_kept=taken is not scan)
     secret = _secret_name(stack, digest)
@@ -201,9 +239,9 @@ def deployed_secrets(current: CurrentStack, service: str) -> list[Json]:
     return list(item["Spec"]["TaskTemplate"]["ContainerSpec"].get("Secrets") or ())
 
 
-def _as_image(project: Project, stack: Stack, current: CurrentStack, source: str) -> Upload:
+def _as_image(project: Project, stack: Stack, current: CurrentStack, source: str, scan: Scan) -> Upload:
     """Take the mounts of a source out of the stack, and return what must be sent for them. Raises ValueError."""
-    scan, name = _scan(project, stack, source, Form.IMAGE), _name(project, source)
+    name = _name(project, source)
     if not scan.read():
         raise ValueError(f"{TOO_LARGE}; put it into the image with build:")
     _check_left_out(scan, name)
@@ -227,7 +265,7 @@ def seems_only_read(project: Project, stack: Stack, source: str, mounts: list[Js
         return False
     try:
         # nothing is sent here, and a choice about `.env` must not change the way of its folder
-        scan = _scan(project, stack, source, Form.ARCHIVE, withholds=False)
+        scan = _scan(project, stack, source, Form.ARCHIVE, {})
         entries = scan.entries()
         _check_left_out(scan, source)
     except (OSError, ValueError, RuntimeError):

@@ -1,7 +1,7 @@
 """Lists what a mount has in this checkout. This alone decides which files leave the user's machine through a mount.
 
-For example, `./app` has code, a `.git`, an ignored `cache` and `dev.sqlite`. A read-only mount gets all but the `.git`.
-A writable one gets only the code, since the rest would mix with production's data. Neither gets the project's `.env`.
+For example, `./app` has code, a `.git`, an ignored `cache` and `dev.sqlite`. A read-only mount gets all but the `.git`,
+and what its caller withholds. A writable one gets only the code, since the rest would mix with production's data.
 
 It first walks the folders and counts, and opens files only if the mount is within its limits.
 """
@@ -19,10 +19,9 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.cli.stacks.git.folders import git_folders, repository_at
-from shoal.cli.stacks.git.ignore import Unignored, unignored
+from shoal.cli.stacks.git.folders import repository_at
+from shoal.cli.stacks.git.ignore import Unignored, listing_in
 from shoal.cli.stacks.git.view import SCRIPT_HEAD_BYTES, GitView, link_text
-from shoal.cli.stacks.git.work_trees import WorkTree, copy_around, work_tree_of
 from shoal.core.project_files.databases import HEAD_BYTES, is_database_file, is_database_folder
 from shoal.core.project_files.repositories import (
     EMPTY_FILE_MODE,
@@ -79,8 +78,8 @@ class _Found(NamedTuple):
 class Scan:
     """A file or folder. `forced`: the paths in it that the user has asked for.
 
-    `withheld`: PRIVATE or OMITTED by real path, for what a folder doesn't get. `mount_points`: the paths that another
-    mount covers. A read-only folder must have these, so it gets an empty file in place of a withheld one.
+    `withheld`: PRIVATE, OMITTED or IGNORED by real path, for what a folder doesn't get. `mount_points`: the paths that
+    another mount covers. A read-only folder must have these, so it gets empty ones in place of withheld ones.
 
     Attributes:
         files: the signatures by path, after `read`.
@@ -102,9 +101,10 @@ class Scan:
         with _naming_unreadable_files():
             self.root = self._view.real_path(root)
         self._form, self._forced = form, forced
-        self._withheld, self._mount_points = withheld or {}, mount_points
+        self._withheld, self.mount_points = withheld or {}, mount_points
         # a disk may not tell `.ENV` from `.env`
-        self._withheld_names = {str(file).lower(): why for file, why in self._withheld.items()}
+        self._withheld_names = {str(file).lower(): why for file, why in self._withheld.items() if why != IGNORED}
+        self._ignored = {str(file) for file, why in self._withheld.items() if why == IGNORED}
         # links may lead anywhere in the project, unless the mount is outside it
         self._boundary = self._project if root.is_relative_to(project) else self.root
         self._given_root = root
@@ -117,12 +117,16 @@ class Scan:
     def with_repositories(self) -> Scan:
         """Return a new scan that takes the repositories which this one has left out."""
         forced = [*self._forced, *self.repositories]
-        return Scan(self._given_root, self._project, self._form, forced, self._withheld, self._mount_points)
+        return Scan(self._given_root, self._project, self._form, forced, self._withheld, self.mount_points)
+
+    def in_form(self, form: Form) -> Scan:
+        return Scan(self._given_root, self._project, form, self._forced, self._withheld, self.mount_points)
 
     @property
     def withheld(self) -> dict[str, str]:
-        """The part of `left_out` that is PRIVATE or OMITTED."""
-        return {path: why for path, why in self.left_out.items() if why in (PRIVATE, OMITTED)}
+        """The part of `left_out` that the caller has asked for."""
+        reasons = (PRIVATE, OMITTED) if self._form is Form.WRITABLE else (PRIVATE, OMITTED, IGNORED)
+        return {path: why for path, why in self.left_out.items() if why in reasons}
 
     @property
     def has_files(self) -> bool:
@@ -184,8 +188,7 @@ class Scan:
         real_file = str(self._view.real_path(Path(file))) if is_link else file
         if reason := self._reason_to_withhold(file, real_file, path, wanted):
             self.left_out[path] = reason
-            if path in self._mount_points:
-                yield _Found(path, "", EMPTY_FOLDER_MODE if Path(real_file).is_dir() else EMPTY_FILE_MODE)
+            yield from self._mount_points_in(path, Path(real_file))
             return
         if is_link:
             target = Path(real_file)
@@ -215,6 +218,14 @@ class Scan:
             yield _Found(path, file, mode, owner=owner)
         elif self._form is Form.ARCHIVE:
             raise ValueError(f"{file} is neither a file nor a folder")
+
+    def _mount_points_in(self, path: str, file: Path) -> Iterator[_Found]:
+        """Yield the empty files and folders that other mounts need in place of a withheld path."""
+        inner = [point for point in self.mount_points if point.startswith(f"{path}/")]
+        if inner or path in self.mount_points:
+            yield _Found(path, "", EMPTY_FILE_MODE if file.is_file() else EMPTY_FOLDER_MODE)
+        for name in sorted({point.removeprefix(f"{path}/").partition("/")[0] for point in inner}):
+            yield from self._mount_points_in(f"{path}/{name}", file / name)
 
     def _inside(self, folder: Path, path: str, wanted: Unignored | None) -> Iterator[_Found]:
         check_depth(self._given_root, path)
@@ -273,16 +284,8 @@ class Scan:
             raise ValueError(f"{file} is a link that leads out of the project; replace it with a copy")
 
     def _wanted_in(self, folder: Path, outer: Unignored | None, *, is_root: bool, has_git: bool) -> Unignored | None:
-        """Return the list that counts in a folder. A `.git` that is no repository doesn't end the `outer` one."""
         try:
-            if has_git and (repository := git_folders(folder)):
-                return unignored(folder, WorkTree(folder, repository))
-            if is_root or (outer is None and (has_git or (folder / IGNORE_RULES).exists())):
-                tree = work_tree_of(folder) or copy_around(folder, self._project)
-                outer = None if tree is None else unignored(folder, tree)
-            if outer is not None and outer.is_other_checkout(str(folder)):
-                return unignored(folder, WorkTree(folder))
-            return outer
+            return listing_in(folder, outer, self._project, is_root=is_root, has_git=has_git)
         except FileNotFoundError:
             # without git, nothing in a folder with rules is known to be safe to send
             self._why_ignored = NO_GIT
@@ -291,6 +294,8 @@ class Scan:
     def _reason_to_withhold(self, file: str, real_file: str, path: str, wanted: Unignored | None) -> str:
         """Whoever mounts the very file wants it. What git ignores has never been sent, and so needs no decision."""
         reason = self._withheld_names.get(real_file.lower(), "") if path else ""
+        if not reason and not self._ignored.isdisjoint((file, real_file)):
+            return IGNORED
         return self._why_ignored if reason == PRIVATE and self._is_ignored(file, path, wanted) else reason
 
     def _is_ignored(self, file: str, path: str, wanted: Unignored | None) -> bool:

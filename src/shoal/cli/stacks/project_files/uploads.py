@@ -10,7 +10,7 @@ import hashlib
 import re
 import tarfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -46,7 +46,7 @@ class MountContent(NamedTuple):
     """What a deployment gives a mount, by paths in it.
 
     `signatures`: None if its files stay as they were deployed. `forced`: the only paths of a writable mount that are
-    sent although git ignores them. `is_emptied`: it is missing here, and had files. `withheld`: as in `Scan`.
+    sent although git ignores them. `is_emptied`: it is missing here, and had files. The rest is as in `Scan`.
     """
 
     signatures: Mapping[str, str] | None
@@ -54,6 +54,7 @@ class MountContent(NamedTuple):
     winners: Mapping[str, str] = {}
     is_emptied: bool = False
     withheld: Mapping[str, str] = {}
+    mount_points: Collection[str] = ()
 
 
 def deployed_files(current: CurrentStack, name: str) -> list[SentFiles]:

@@ -85,7 +85,7 @@ class WritableMounts:
         root, choices = Path(local_path(own)), _choices_within(self._stack.file_choices, own)
         deployed = [sent for sent in deployed_files(self._current, question.name) if not sent.is_mounted]
         withheld = withheld_files(self._project, self._stack, (SEND, PROJECT, NODE))
-        if root.exists() and any(answer.identity == _identity(root) for answer in answers):
+        if root.exists() and any(answer.identity == identity_of(root) for answer in answers):
             self._refuse_present(question, root, withheld, "a node mounts this very folder")
             if not deployed:
                 return
@@ -310,7 +310,7 @@ def _is_due(number: int, bucket: Mapping[str, str], known: list[MountAnswer] | N
     return False
 
 
-def _identity(root: Path) -> str:
+def identity_of(root: Path) -> str:
     status = root.stat()
     return f"{status.st_dev}:{status.st_ino}:{status.st_ctime_ns}"
 
