@@ -11,6 +11,7 @@ from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import DeployedService
 from shoal.model.stacks.effects import ValueLedger
+from shoal.model.stacks.projects import ProjectIdentity
 
 
 class ServiceChange(Struct):
@@ -187,6 +188,9 @@ class LiveRelease(Spec):
     partly_live: tuple[LiveRelease, ...] = ()
     # no deployment of the stack has become live so far
     has_never_worked: bool = False
+    # also of a stack that has only data left. A new stack gets those of the stacks that have data instead.
+    project: ProjectIdentity | None = None
+    other_projects: dict[str, ProjectIdentity] = {}
 
 
 class ChangesByHand(Spec):
@@ -293,3 +297,7 @@ class Remark(Spec):
     @property
     def sentence(self) -> str:
         return f"{self.kind} {self.name}: {self.text}"
+
+
+# by the name of the stack
+STACK_PROJECTS = RecordKind("stack-projects", ProjectIdentity)

@@ -9,6 +9,7 @@ from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import ChangesByHand, ProjectOrigin, Remark
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 from shoal.model.stacks.effects import Effect, ValueOrigins
+from shoal.model.stacks.projects import ProjectIdentity
 
 
 class Provenance(Spec):
@@ -22,6 +23,7 @@ class Provenance(Spec):
     sources: ReleaseSources | None = None
     values: ValueOrigins = ValueOrigins()
     is_news: bool = False
+    project: ProjectIdentity | None = None
 
 
 class ReleaseRequest(Spec):

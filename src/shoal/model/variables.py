@@ -17,6 +17,8 @@ class Variable(Spec):
     author: str = ""
     changed_at_ns: int = 0
     source: str = ""
+    # only in the API: the pattern of names by which the stack shares it
+    pattern: str = ""
 
 
 class StoredVariables(Spec):
@@ -46,5 +48,5 @@ class VariableEdit(Spec):
     removed: tuple[str, ...] = ()
 
 
-# by the name of the stack
+# by the name of the stack, or by a pattern of names
 STACK_VARIABLES = RecordKind("stack-variables", StoredVariables)

@@ -215,3 +215,21 @@ def test_the_local_file_names_the_stack_and_a_stored_name_does_not(team):
     team.deploy(team.clone("shop"))
     assert team.variables()["SEEN"] == "next"
     assert team.run(ann, "stack ls --format {{.Name}}") == "shop\n"
+
+
+def test_previews_share_the_variables_of_a_pattern(team):
+    ann = begin(team)
+    team.run(ann, "env push 'pr-*'")
+    team.run(ann, "env set 'pr-*' URL=shared")
+    team.run(ann, "env set pr-7 KEY=own")
+    job = team.clone("ci")
+    for stack, key in (("pr-7", "own"), ("pr-8", "live")):
+        team.deploy(job, stack)
+        lines = team.swarm.get(f"/services/{stack}_web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
+        assert {f"SEEN={key}", "URL=shared"} <= set(lines)
+    assert "shoal env unset 'pr-*' URL" in team.run(job, "env unset pr-7 URL", fails=True)
+    assert "has no stored variables" in team.run(job, "env ls shop", fails=True)
+    team.run(job, "stack rm --volumes --force pr-7 pr-8")
+    team.run(job, "stack rm --volumes --force 'pr-*'")
+    assert stored(team, job, "pr-7") == f"{LIVE}URL=shared\n"
+    assert "is invalid" in team.run(ann, "env push '*'", fails=True)

@@ -4,7 +4,7 @@ import json
 import pytest
 
 from shoal.cli.registry_logins import AUTH_HEADER, Logins, read_logins
-from shoal.core.build.inputs import named_images
+from shoal.core.build.inputs import pulled_images
 from shoal.errors import InvalidArgument, ShoalError
 
 BOB = base64.b64encode(b"bob:se:cret").decode()
@@ -100,7 +100,7 @@ def test_helpers_are_programs(tmp_path, monkeypatch):
 
 
 def for_build(logins, dockerfile):
-    header = logins.build_headers(dockerfile, named_images(dockerfile, {"REGISTRY": "b.test"})).get("X-Registry-Config")
+    header = logins.build_headers(pulled_images(dockerfile, {"REGISTRY": "b.test"})).get("X-Registry-Config")
     return json.loads(base64.urlsafe_b64decode(header)) if header else {}
 
 
@@ -112,6 +112,22 @@ def test_a_build_asks_the_store_about_its_bases_although_the_file_lists_none():
         "ARG REGISTRY\nFROM a.test/base\nRUN curl c.test/x\nFROM $REGISTRY/base\nFROM busybox\nADD http://d.test/ /"
     )
     assert for_build(Logins({"credsStore": "ecr-login"}, helper, ""), dockerfile).keys() == {"a.test", "b.test"}
+
+
+@pytest.mark.parametrize(
+    ("dockerfile", "hosts"),
+    [
+        ("ARG BASE=a.test/base\nFROM $BASE\nRUN curl b.test", {"a.test"}),
+        ("ARG BASE=busybox\nFROM $BASE", {"https://index.docker.io/v1/"}),
+        ("ARG REGISTRY=a.test\nFROM ${REGISTRY}/base:$TARGETARCH", {"b.test"}),
+        ("ARG REGISTRY\nFROM ${REGISTRY:+$REGISTRY/}base", {"b.test"}),
+        ("# syntax=a.test/frontend\nFROM scratch\nCOPY --from=b.test/tool / /", {"a.test", "b.test"}),
+        ("FROM $UNKNOWN/base", set()),
+    ],
+)
+def test_a_build_gets_only_the_logins_of_what_it_pulls(dockerfile, hosts):
+    auths = {key: {"auth": BOB} for key in ("a.test", "b.test", "other.test", "https://index.docker.io/v1/")}
+    assert for_build(Logins({"auths": auths}, None, ""), dockerfile).keys() == hosts
 
 
 def test_an_empty_helper_means_the_file():

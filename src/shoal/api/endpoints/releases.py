@@ -7,7 +7,7 @@ from contextlib import nullcontext
 from aiohttp import web
 
 from shoal.api.context import CONTEXT
-from shoal.api.requests import actor_of, claimed_author, flag, read_body, read_view, require_manager
+from shoal.api.requests import TOKEN_SCOPE, actor_of, claimed_author, flag, read_body, read_view, require_manager
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.forecast import forecast_view
@@ -15,6 +15,8 @@ from shoal.core.data.volumes.sharing import mounts_of
 from shoal.core.deployments import history
 from shoal.core.deployments.release_steps import running_steps
 from shoal.core.losses.live import live_release
+from shoal.core.losses.project_records import with_projects
+from shoal.core.variables.patterns import patterns_of
 from shoal.errors import Conflict
 from shoal.manager.control.node_questions import record_volumes_of_plugins
 from shoal.manager.deployments.release import Sending, number_if_written, plan_dry_run, plan_release
@@ -31,7 +33,9 @@ from shoal.store.view import View
 
 async def show_release(request: web.Request) -> web.Response:
     """Return what the live release was made of, for a client that compares its checkout with that."""
-    return json_response(live_release(await read_view(request), request.match_info["name"]))
+    view, stack, scope = await read_view(request), request.match_info["name"], request.get(TOKEN_SCOPE)
+    live = live_release(view, stack)
+    return json_response(with_projects(view, stack, live, lambda other: scope is None or scope.covers(other)))
 
 
 async def take_turn(request: web.Request) -> web.Response:
@@ -46,7 +50,7 @@ async def take_turn(request: web.Request) -> web.Response:
         return json_response(replace(answer, waits_for=last.author, step=steps[0]))
     if other := turns.take(view, stack, body.client_id, author, takes_over=body.takes_over):
         return json_response(replace(answer, waits_for=other.author))
-    has_variables = STACK_VARIABLES.version(view, stack) > 0
+    has_variables = STACK_VARIABLES.version(view, stack) > 0 or bool(patterns_of(view, stack))
     return json_response(replace(answer, last=last.number if last else 0, has_variables=has_variables))
 
 

@@ -10,6 +10,8 @@ from shoal.api.requests import actor_of, flag, read_body, read_view, require_man
 from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.core.variables.changes import after_edit, after_push, check_stack_name, none_stored
+from shoal.core.variables.patterns import is_pattern, patterns_of, with_shared_variables
+from shoal.core.versions import check_upgraded
 from shoal.errors import Conflict
 from shoal.model.base import replace
 from shoal.model.tokens import DEPLOY
@@ -20,9 +22,11 @@ from shoal.store.view import View
 
 
 async def show(request: web.Request) -> web.Response:
-    """Return the variables; their values only with `values`."""
+    """Return the variables; their values only with `values`, and those of matching patterns only with `shared`."""
     view, stack = await read_view(request), request.match_info["name"]
-    stored = _stored(view, stack)
+    stored = with_shared_variables(view, stack) if flag(request, "shared") else STACK_VARIABLES.get(view, stack)
+    if stored is None:
+        raise none_stored(stack)
     if not flag(request, "values"):
         stored = replace(stored, variables=tuple(replace(each, value="") for each in stored.variables))
     return json_response(replace(stored, version=STACK_VARIABLES.version(view, stack)))
@@ -43,7 +47,13 @@ async def push(request: web.Request) -> web.Response:
 async def edit(request: web.Request) -> web.Response:
     """Set and remove some variables, and leave the others."""
     body, stack = await read_body(request, VariableEdit), request.match_info["name"]
-    return await _write(request, lambda view, author, now_ns: after_edit(_stored(view, stack), body, author, now_ns))
+
+    def change(view: View, author: str, now_ns: int) -> StoredVariables:
+        # a pattern's variables already stand for the whole `.env`
+        is_first_own = STACK_VARIABLES.get(view, stack) is None and bool(patterns_of(view, stack))
+        return after_edit(StoredVariables() if is_first_own else _stored(view, stack), body, author, now_ns)
+
+    return await _write(request, change)
 
 
 async def remove(request: web.Request) -> web.Response:
@@ -70,6 +80,8 @@ async def _write(request: web.Request, change: Callable[[View, str, int], Stored
     check_stack_name(stack)
 
     def plan(view: View) -> Planned[None]:
+        if is_pattern(stack):
+            check_upgraded(view, since="0.10")
         changed = change(view, author, store.clock.now_ns())
         is_same = changed == STACK_VARIABLES.get(view, stack)
         return Planned([] if is_same else [STACK_VARIABLES.put(view, stack, changed)], None)

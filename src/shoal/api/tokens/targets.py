@@ -35,6 +35,7 @@ from shoal.store.view import View
 _BUILD_PARAMETERS = "t dockerfile buildargs labels target platform nocache pull q rm forcerm extrahosts shmsize kept"
 # nothing happens before its write, so its body is only examined here to explain a failure
 CHECKED_BY_STORE = "/services/create"
+_REPLACING = ("/services/{id}/update", "/shoal/stacks/plan", "/shoal/stacks/check", "/shoal/stacks/{name}/release")
 _EMPTY = ("", "0", "[]", "null", "{}", "default", "False")
 
 
@@ -62,7 +63,7 @@ async def confine(request: web.Request, route: Route, view: View, scope: TokenSc
         raise Refused("the metrics are of all stacks", [Need("/metrics", "stack", "'*'")])
     if noun == "removals":
         removed = _own_removals(await read_body(request, RemovalRequest), ScopedView(view, scope.owns))
-        await PLANNING_THREADS.run(_check_writes, view.copy(), scope.token, (), removed)
+        await PLANNING_THREADS.run(_check_writes, view.copy(), scope.token, (), removed, False)
     elif request.method == "POST" and route.path != CHECKED_BY_STORE:
         await check_body(request, route, view, scope)
 
@@ -143,13 +144,15 @@ async def check_body(request: web.Request, route: Route, view: View, scope: Toke
         specs, removed = [*check.services, *check.networks], check.removed
     elif route.path == "/shoal/stacks/{name}/mounts":
         # the answers tell what is in a file
-        for mount in (await read_body(request, MountQuestions)).mounts:
-            if not scope.is_granted("bind", mount.source):
-                raise Refused(f"mount {mount.name}", [Need("Mounts.Source", "bind", mount.source)])
+        mounts = (await read_body(request, MountQuestions)).mounts
+        if refused := [mount for mount in mounts if not scope.is_granted("bind", mount.source)]:
+            subject = f"mount {', '.join(mount.name for mount in refused)}"
+            raise Refused(subject, [Need("Mounts.Source", "bind", mount.source) for mount in refused])
+    replaces = route.path in _REPLACING
     if len(specs) + len(removed) <= 1:
-        _check_writes(view, scope.token, specs, removed)
+        _check_writes(view, scope.token, specs, removed, replaces)
     else:
-        await PLANNING_THREADS.run(_check_writes, view.copy(), scope.token, specs, removed)
+        await PLANNING_THREADS.run(_check_writes, view.copy(), scope.token, specs, removed, replaces)
 
 
 def _own_removals(removal: RemovalRequest, own: View) -> list[str]:
@@ -163,7 +166,8 @@ def _own_removals(removal: RemovalRequest, own: View) -> list[str]:
     return [find_service(own, id_).spec.name for id_ in removal.services]
 
 
-def _check_writes(view: View, token: Token, specs: Sequence[OwnedSpec], removed: Sequence[str]) -> None:
+def _check_writes(view: View, token: Token, specs: Sequence[OwnedSpec], removed: Sequence[str], replaces: bool) -> None:
+    """`replaces`: the specs take the place of the stored ones of their names."""
     scope = TokenScope(view, token)
     for name in removed:
         if not (scope.owns(stored) if (stored := view.service_named(name)) else scope.owns_name(name)):
@@ -175,6 +179,9 @@ def _check_writes(view: View, token: Token, specs: Sequence[OwnedSpec], removed:
         for spec in specs
         for need in admission.unmet_needs_to_write(spec)
     ]
+    for spec in (each for each in specs if replaces and isinstance(each, ServiceSpec)):
+        field = f"service {spec.name[:64]}, as it is deployed"
+        needs += (need._replace(field=f"{field}: {need.field}") for need in admission.unmet_needs_to_replace(spec))
     for stored in filter(None, map(view.service_named, removed)):
         field = f"service {stored.spec.name}, which would be removed"
         needs += (need._replace(field=f"{field}: {need.field}") for need in admission.unmet_needs(stored.spec))

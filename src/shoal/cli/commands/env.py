@@ -42,8 +42,8 @@ def _stack(name: str | None, given: dict[str, Any]) -> str:
     return stack
 
 
-def _stored(stack: str, *, with_values: bool = True) -> StoredVariables:
-    if (stored := stored_variables(stack, with_values=with_values)) is None:
+def _stored(stack: str, *, with_values: bool = True, with_shared: bool = True) -> StoredVariables:
+    if (stored := stored_variables(stack, with_values=with_values, with_shared=with_shared)) is None:
         raise none_stored(stack)
     return stored
 
@@ -85,6 +85,8 @@ def list_variables(name: str | None, **given: Any) -> None:
         Column("By", "BY", lambda each: each.author),
     ]
     variables = _stored(_stack(name, given), with_values=False).variables
+    if any(each.pattern for each in variables):
+        columns.append(Column("Pattern", "SHARED AS", lambda each: each.pattern))
     print_list(columns, sorted(variables, key=lambda each: each.name), given["format"])
 
 
@@ -129,9 +131,13 @@ def unset_variables(words: tuple[str, ...], **given: Any) -> None:
         return
     if not words or any("=" in word for word in words):
         raise InvalidArgument("name the variables to remove, without values, or use --all")
-    is_stack_named = len(words) > 1 and stored_variables(words[0], with_values=False) is not None
+    is_stack_named = len(words) > 1 and _has_variables(words[0])
     stack, names = (words[0], words[1:]) if is_stack_named else (_stack(None, given), words)
-    values = _stored(stack).values
+    stored = _stored(stack)
+    if shared := next((each for each in stored.variables if each.pattern and each.name in names), None):
+        remedy = f"set it to nothing for this stack, or use `shoal env unset '{shared.pattern}' {shared.name}`"
+        raise InvalidArgument(f"nothing was removed, since {stack} shares {shared.name} with other stacks: {remedy}")
+    values = stored.values
     remaining = {name: value for name, value in values.items() if name not in names}
     if broken := sorted(set(broken_values(remaining)).difference(broken_values(values))):
         raise InvalidArgument(f"nothing was removed, since {', '.join(broken)} would lack a part: change that first")
@@ -139,11 +145,16 @@ def unset_variables(words: tuple[str, ...], **given: Any) -> None:
     click.echo(f"Removed {', '.join(names)} for the next deployment of {stack}")
 
 
+def _has_variables(stack: str) -> bool:
+    return stored_variables(stack, with_values=False) is not None
+
+
 def _remove_all(words: tuple[str, ...], given: dict[str, Any]) -> None:
     if len(words) > 1:
         raise InvalidArgument("--all takes a stack, and no names of variables")
     stack = _stack(next(iter(words), None), given)
-    _stored(stack, with_values=False)
+    _stored(stack, with_values=False, with_shared=False)
     confirm_removal(f"WARNING! This will remove all stored variables of {stack}.", force=bool(given["force"]))
     connect().delete(path_of(stack))
-    click.echo(f"Removed the stored variables of {stack}; its deployments read .env again")
+    instead = "get only the shared ones" if _has_variables(stack) else "read .env again"
+    click.echo(f"Removed the stored variables of {stack}; its deployments {instead}")

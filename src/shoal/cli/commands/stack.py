@@ -104,7 +104,7 @@ def remove(names: tuple[str, ...], volumes: bool | None, force: bool | None, **g
     """Remove services, secrets, configs and networks of stacks, unless any of them can't go."""
     from shoal.cli.deployments.effects.removal import check_removal, print_removal, remove_in_order
     from shoal.cli.services.stop_order import await_removed
-    from shoal.cli.stacks.stored_variables import path_of, stored_variables
+    from shoal.cli.stacks.stored_variables import has_own_variables, path_of
 
     client, errors = connect(), list[str]()
     names = names or (_own_stack(is_confirmed=bool(force or given["dry_run"])),)
@@ -117,7 +117,7 @@ def remove(names: tuple[str, ...], volumes: bool | None, force: bool | None, **g
         print_removal(client, ids, found, accepts_losses=bool(given["accept_losses"]))
         return
     check_removal(client, ids, accepts_losses=bool(given["accept_losses"]))
-    with_variables = [name for name in names if stored_variables(name, with_values=False) is not None]
+    with_variables = list(filter(has_own_variables, names))
     doomed, doomed_variables = (
         _confirmed_data(client, names, with_variables, force=bool(force)) if volumes else ({}, [])
     )

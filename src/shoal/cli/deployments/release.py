@@ -83,6 +83,7 @@ def _provenance(draft: Draft, checkout: Checkout) -> Provenance:
         origin=origin_of(draft.project, checkout),
         sources=sources and replace(sources, warning_digests=tuple(map(digest_of, draft.lasting_warnings))),
         values=draft.comparison.origins,
+        project=draft.comparison.identity,
         is_news=draft.findings.has_other_files or draft.comparison.is_news,
     )
 

@@ -41,7 +41,7 @@ def push_files(stack: str, given: Json) -> None:
         raise InvalidArgument(f"{NOT_STORED}, since {files} has no variables")
     variables = tuple(Variable(name=name, value=value) for name, value in values.items())
     check_variables(variables)
-    stored = stored_variables(stack) or StoredVariables()
+    stored = stored_variables(stack, with_shared=False) or StoredVariables()
     push = VariablePush(variables=variables, source=_source_of(paths), version=stored.version)
     if not given["accept_losses"]:
         losses = list(push_losses(stored, push)) if stored.version else first_push_losses(stack, values, given)

@@ -66,6 +66,8 @@ class Project(Struct):
     variables: dict[str, str]
     warnings: tuple[str, ...] = ()
     name_in_files: str = ""
+    # the same without COMPOSE_PROJECT_NAME; as it is written, with any variables
+    default_name: str = ""
     # the folder of the first file, and the paths that were written as relative ones; all are absolute here
     directory: str = "/"
     relative_paths: frozenset[str] = frozenset()
@@ -183,6 +185,7 @@ class Loader:
             variables=self._included_variables | values,
             warnings=tuple(self._warnings),
             name_in_files=name_in_files,
+            default_name=_written_name(documents) or _name_of_directory(self._absolute(directory)),
             directory=self._absolute(directory),
             relative_paths=frozenset(self._relative_paths),
             personal_paths=self._personal_paths,
@@ -411,11 +414,14 @@ def _with_build_context(service: Any) -> Any:
     return Map({**service, "build": Map({**build, "context": "."}, build.positions)}, service.positions)
 
 
-def _name_in(documents: Sequence[Map], values: Mapping[str, str]) -> str:
+def _written_name(documents: Sequence[Map]) -> str:
     """Return the top-level `name`; the last file with one counts."""
-    names = [str(document["name"]) for document in documents if document.get("name")]
+    return next((str(document["name"]) for document in reversed(documents) if document.get("name")), "")
+
+
+def _name_in(documents: Sequence[Map], values: Mapping[str, str]) -> str:
     try:
-        return Variables(values).text(names[-1]) if names else ""
+        return Variables(values).text(_written_name(documents))
     except ValueError:
         return ""  # reported with its position later, when all variables are replaced
 

@@ -212,6 +212,18 @@ def undone_edits(deployed: SourceFiles, here: LocalFiles, comparison: Comparison
             yield path
 
 
+def is_edited_otherwise(path: str, deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> bool:
+    """Whether a job has a later form of an uncommitted hotfix. It only loses one whose file is as it was before."""
+    if comparison.sender != CI_SENDER or here.git_ids is None:
+        return False
+    return here.git_ids.get(path) != deployed.edits[path].committed
+
+
+def replaced_edits(paths: Collection[str], live: LiveRelease) -> Effect:
+    text = f"Replaces the uncommitted changes that {deployer_of(live)} has deployed in {listed_paths(paths)}"
+    return Effect(text=text, names=tuple(sorted(paths)))
+
+
 def edit_loss(paths: Iterable[str], live: LiveRelease) -> Effect:
     what = f"the uncommitted changes that {deployer_of(live)} has deployed in {listed_paths(paths)}"
     return loss_of(what, "have them committed; if they are outdated, deploy once more from that checkout")

@@ -13,17 +13,6 @@ from shoal.model.deployments import LiveRelease, ProjectOrigin
 from shoal.model.stacks.effects import Effect
 
 
-def is_other_project(live: LiveRelease, origin: ProjectOrigin) -> bool:
-    are_both_known = bool(live.origin.repository and origin.repository)
-    return are_both_known and live.origin.repository != origin.repository
-
-
-def project_loss(stack: str, live: LiveRelease) -> Effect:
-    what = f"the project that {deployer_of(live)} has deployed from another git repository, or another folder of it"
-    remedy = f"give this project a `name:` of its own; to replace that stack, use `shoal deploy {stack}`"
-    return loss_of(what, remedy)
-
-
 def with_renamed_files(live: LiveRelease, new_names: Mapping[str, str]) -> LiveRelease:
     """A file that a commit has renamed must be named all the same."""
 

@@ -8,6 +8,8 @@ A mount may have 100,000 files. In a list that is too long, the largest folders 
 from __future__ import annotations
 
 import hashlib
+import posixpath
+import unicodedata
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
@@ -20,6 +22,12 @@ class FileChanges(NamedTuple):
     added: list[str]
     changed: list[str]
     removed: list[str]
+
+
+def project_path(name: str, inner: str) -> str:
+    """Return the path in the project of what is `inner` in the folder `name`. A Mac has accents apart; git doesn't."""
+    path = posixpath.normpath(posixpath.join(name, inner))
+    return unicodedata.normalize("NFC", path.encode(errors="replace").decode())
 
 
 def folders_around(path: str) -> Iterator[str]:

@@ -16,7 +16,6 @@ from shoal.model.deployments import (
     DeploymentHead,
     DeploymentPhase,
     LiveRelease,
-    ProjectOrigin,
     StackDeployment,
 )
 from shoal.model.specs import ServiceSpec
@@ -35,13 +34,6 @@ def live_release(view: SwarmView, stack: str) -> LiveRelease:
         others += [head for head in standing[:-1] if head.state.was_live][-1:]
     partly_live = tuple(_release(history.with_specs(view, head), heads) for head in others)
     return replace(_release(live, heads), partly_live=partly_live)
-
-
-def with_known_repository(view: SwarmView, stack: str, origin: ProjectOrigin) -> ProjectOrigin:
-    """A shallow clone, as in CI, doesn't know its repository. The stack must not forget which project it belongs to."""
-    if origin.repository:
-        return origin
-    return replace(origin, repository=live_release(view, stack).origin.repository)
 
 
 def _has_kept_a_release(undone: DeploymentHead) -> bool:

@@ -14,6 +14,7 @@ from shoal.core.containers.tmpfs import unusual_tmpfs_options
 from shoal.core.floating_address.job import address_settings
 from shoal.core.networks.kinds import OVERLAY_DRIVER, PREDEFINED, PREDEFINED_BY_NAME
 from shoal.core.orchestrate.comparison import is_same_spec, replaces_all_tasks
+from shoal.core.orchestrate.phase import is_unfinished
 from shoal.core.routes.labels import routing_of
 from shoal.core.routes.references import find_auth_service
 from shoal.core.routes.traefik.routers import definitions_in
@@ -137,6 +138,21 @@ class Admission:
         elif not isinstance(spec, NetworkSpec):
             needs += self.dependents.of_payload(spec)
         return self._unmet(needs)
+
+    def unmet_needs_to_replace(self, spec: ServiceSpec) -> list[Need]:
+        """Return what the token lacks for the stored service of that name, beyond what it lacks for the spec."""
+        stored = self._view.service_named(spec.name)
+        if stored is None or not self._scope.owns(stored):
+            return []
+        needs = self.unmet_needs(stored.spec)
+        if not is_same_spec(stored.spec, spec):
+            needs += self._of_swarm_job(spec)
+            config = update_config(spec, rollback=False, defaults=stored.update_defaults)
+            if stored.previous_spec is not None and is_unfinished(stored) and config.failure_action == "rollback":
+                # a release on trial leaves the way back as it is
+                needs += self.unmet_needs(stored.previous_spec)
+        of_spec = self.unmet_needs(spec)
+        return [need for need in dict.fromkeys(needs) if need not in of_spec]
 
     def unmet_needs(self, spec: OwnedSpec) -> list[Need]:
         """Return what the token lacks to have a spec. A kept volume is the service's own, whatever its name."""

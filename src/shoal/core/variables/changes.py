@@ -37,13 +37,17 @@ def difference(before: Mapping[str, str], after: Mapping[str, str]) -> Differenc
 
 
 def is_stack_name(name: str) -> bool:
-    return _STACK_NAME.fullmatch(name) is not None
+    """A pattern counts too, unless it matches every name: it would replace each project's `.env`."""
+    return bool(name.strip("*")) and _STACK_NAME.fullmatch(name.replace("*", "x")) is not None
 
 
 def check_stack_name(name: str) -> None:
     """Raises InvalidArgument. It quotes nothing, since a misplaced word may be a value."""
     if not is_stack_name(name):
-        raise InvalidArgument("the stack's name is invalid: use up to 63 letters, digits, dashes and underscores")
+        raise InvalidArgument(
+            "the stack's name is invalid: use up to 63 letters, digits, dashes and underscores, "
+            "or a pattern such as 'pr-*'"
+        )
 
 
 def none_stored(stack: str) -> NotFound:

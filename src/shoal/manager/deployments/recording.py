@@ -15,7 +15,6 @@ from shoal.core.deployments.outcome import outcome_of
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.site_checks import with_earlier_standard
 from shoal.core.deployments.transitions import MAX_TEXT_CHARACTERS, verdict_so_far
-from shoal.core.losses.live import with_known_repository
 from shoal.core.orchestrate.phase import is_rollback, is_unfinished
 from shoal.core.services.data_sources import all_mounts
 from shoal.core.services.declarations import declaration_of
@@ -105,7 +104,7 @@ def finished_record(
         commit_subject=provenance.commit_subject[:MAX_TEXT_CHARACTERS],
         has_uncommitted_files=provenance.has_uncommitted_files,
         inputs=provenance.inputs,
-        origin=with_known_repository(before, stack, provenance.origin),
+        origin=provenance.origin,
         sources=provenance.sources,
         folders=files_of_members(after, draft.members),
     )

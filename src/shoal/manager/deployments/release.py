@@ -13,6 +13,7 @@ from shoal.core.deployments.early_removals import reason_to_go_first
 from shoal.core.deployments.site_checks import with_statuses_before
 from shoal.core.effects.wording import lines_to_store, summary_lines
 from shoal.core.losses.live import changed_by_hand
+from shoal.core.losses.project_records import plan_project_record
 from shoal.core.services.kinds import has_clients
 from shoal.errors import Conflict, InvalidArgument
 from shoal.lib.ids import Ids
@@ -150,6 +151,7 @@ class _StagedRelease:
         record, of_last = finished_record(before, entry.view, self._draft, written, release)
         effects = [*self.effects, *release.checkout_effects]
         entry.write(plan_folder_record(entry.view, stack, release.folders, release.filled))
+        entry.write(plan_project_record(before, stack, release.provenance.project))
         if not self._is_news(effects) and not is_worth_recording(before, record, release, written):
             return Planned(entry.actions, 0)
 

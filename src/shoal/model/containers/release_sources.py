@@ -37,9 +37,11 @@ class SourceFiles(Spec):
 class RecentCommit(Spec):
     """What stays of a commit when its branch is squashed or rebased, and then deleted."""
 
-    # a digest of its author, the time at which it was written, and its subject
+    # both are unused, but Shoal 0.9 requires them
     authorship: str
     committed_at_seconds: int
+    # the beginning of the id of its first parent
+    parent: str = ""
     # the beginnings of git's ids of the files that it has changed, by their paths in the repository; zeros for no file
     before: dict[str, str] = {}
     after: dict[str, str] = {}
@@ -61,6 +63,9 @@ class ReleaseSources(Spec):
     ancestors: tuple[str, ...] = ()
     # the commit itself and those directly before it, newest first
     recent_commits: tuple[RecentCommit, ...] = ()
+    # the newest of all these that CI is known to have
+    shared_commit: str = ""
+    branch: str = ""
 
     # by a flag, or by one of Compose's variables
     env_files: tuple[str, ...] = ()

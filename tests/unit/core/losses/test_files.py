@@ -5,9 +5,10 @@ import random
 import msgspec
 import pytest
 
+from shoal.core.build.copies import copied_patterns, is_copied
 from shoal.core.effects.harm import is_harmful
 from shoal.core.losses import files
-from shoal.core.losses.contexts import context_losses, copied_patterns, may_be_setting
+from shoal.core.losses.contexts import context_losses
 from shoal.core.losses.files import Comparison, LocalFiles
 from shoal.core.losses.generated import is_leftover
 from shoal.core.losses.listings import file_changes, shortened
@@ -139,12 +140,11 @@ def test_what_is_unfetched_counts_unless_it_is_so_in_production(deployed, here, 
 
 def test_an_ignored_file_of_a_context_counts_if_it_is_copied():
     dockerfile = 'FROM a\ncopy --chown=1 ./app \\\n *.ini /\nCOPY --from=b other /\nADD ["/${DIR}.d", "/etc"]'
-    paths = ["app/local.py", "a.ini", "conf.d/key", "other/key", "app/node_modules/a", "etc"]
-    assert [path for path in paths if may_be_setting(path, copied_patterns(dockerfile))] == paths[:3]
+    paths = ["app/local.py", "a.ini", "conf.d/key", "other/key", "etc"]
+    assert [path for path in paths if is_copied(path, copied_patterns(dockerfile, {}))] == paths[:3]
     for dockerfile in ("COPY . .", "RUN --mount=target=. make", "RUN --mount=type=bind,source=a/key,target=/k make"):
-        assert may_be_setting("a/", copied_patterns(dockerfile))
-    assert not may_be_setting("key", copied_patterns("RUN --mount=type=cache,target=/a --mount=from=b,target=/b make"))
-    assert not may_be_setting("compose.override.yaml", ["."])
+        assert is_copied("a", copied_patterns(dockerfile, {}))
+    assert not copied_patterns("RUN --mount=type=cache,target=/a --mount=from=b,target=/b make", {})
     assert [is_harmful(loss) for loss in context_losses(KEY, LocalFiles(having("")), OTHER)] == [REFUSE]
     assert not list(context_losses(DRAFT, LocalFiles(having("")), OWN))
 

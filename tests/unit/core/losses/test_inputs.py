@@ -7,6 +7,7 @@ from shoal.core.effects.harm import is_harmful
 from shoal.core.losses import inputs
 from shoal.core.losses.commits import History, ancestors_to_store, commit_losses
 from shoal.core.losses.variables import LocalVariables, lacking_variables, variable_losses
+from shoal.model.base import replace
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease, ProjectOrigin
 
@@ -78,12 +79,6 @@ def test_only_named_files_are_followed_to_their_new_names(deployed, expected):
     assert (renamed.origin, renamed.sources.env_files) == (origin(expected), ("f",))
 
 
-def test_another_project():
-    live = LiveRelease(origin=ProjectOrigin(repository="a"))
-    assert [inputs.is_other_project(live, ProjectOrigin(repository=name)) for name in ("", "a", "b")] == [0, 0, 1]
-    assert "`shoal deploy shop`" in inputs.project_loss("shop", live).remedy
-
-
 @pytest.mark.parametrize(
     ("here", "expected"),
     [
@@ -147,7 +142,25 @@ LIVE = LiveRelease(commit="c3", sources=ReleaseSources(ancestors=("c2", "c1"), c
     ],
 )
 def test_commits(history, is_lost):
-    assert ["c3" in loss.loss for loss in commit_losses(LIVE, history)] == [True] * is_lost
+    assert ["c3" in loss.loss for loss in commit_losses(LIVE, history, is_job=False)] == [True] * is_lost
+
+
+@pytest.mark.parametrize(
+    ("history", "is_refused"),
+    [
+        (History("c2", 40, ancestors=["c1"], cut_at=["c1"], branch="main"), True),
+        (History("c2", 20, ancestors=["c1"], cut_at=["c1"]), True),
+        (History("c2", 20, ancestors=["c1"], cut_at=["c1"], branch="other"), False),
+        (History("a1", 10, ancestors=["a0"], cut_at=["a0"], branch="main"), True),
+        (History("a1", 40, ancestors=["a0"], cut_at=["a0"], branch="main"), False),
+        (History("b3", 10, ancestors=["c2"], cut_at=["c2"]), False),
+        (History("a1", 10, lacking=["c3"]), False),
+        (History("a1", 40, lacking=["c3"], is_before_live=True), True),
+    ],
+)
+def test_a_job_is_only_refused_for_an_earlier_commit_of_its_branch(history, is_refused):
+    live = replace(LIVE, sources=replace(LIVE.sources, sender="ci", branch="main"))
+    assert list(map(is_harmful, commit_losses(live, history, is_job=True))) == [True] * is_refused
 
 
 def test_shallow_clones_pass_the_list_of_commits_on():

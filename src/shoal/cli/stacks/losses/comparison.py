@@ -12,17 +12,16 @@ import posixpath
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from shoal.cli.stacks.git.checkout import origin_of, paths_of, read_checkout, resolved
-from shoal.cli.stacks.losses.git_files import project_path
+from shoal.cli.stacks.git.checkout import origin_of, paths_of, pathspecs, read_checkout, resolved
 from shoal.cli.stacks.losses.git_history import (
     checkout_id,
     committed_since,
-    has_project_moved,
     read_history,
     renamed_since,
     sender_id,
 )
 from shoal.cli.stacks.losses.git_hotfixes import read_recent_commits
+from shoal.cli.stacks.losses.git_project import project_losses, read_identity
 from shoal.cli.stacks.losses.local_files import (
     files_of_contexts,
     files_of_mount,
@@ -53,7 +52,8 @@ from shoal.compose.stack import Stack
 from shoal.core.losses import files, inputs
 from shoal.core.losses.commits import ancestors_to_store, commit_losses
 from shoal.core.losses.contexts import context_losses
-from shoal.core.losses.listings import FileChanges, file_changes
+from shoal.core.losses.hotfixes import shared_commit_to_store
+from shoal.core.losses.listings import FileChanges, file_changes, project_path
 from shoal.core.losses.moved_mounts import files_before_move
 from shoal.core.losses.storing import is_worth_recording, within_limits
 from shoal.core.losses.variables import lacking_variables, variable_losses
@@ -62,7 +62,7 @@ from shoal.lib.user_text import lenient_text
 from shoal.model.containers.project_files import sent_files
 from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease
-from shoal.model.stacks.effects import Effect, ValueOrigins
+from shoal.model.stacks.effects import CI_SENDER, Effect, ValueOrigins
 
 
 class ReleaseComparison:
@@ -95,6 +95,7 @@ class ReleaseComparison:
         self._checkout = read_checkout(project.directory, paths_of(project))
         self._origin = origin_of(project, self._checkout)
         self._history = read_history(project, live)
+        self.identity = read_identity(project, self._checkout, self._history)
         variables = read_variables(
             project,
             stack,
@@ -182,9 +183,10 @@ class ReleaseComparison:
     def losses(self, *, is_stack_named: bool) -> list[Effect]:
         """Return the losses that need no plan of the manager."""
         live = self.live
-        is_from_elsewhere = inputs.is_other_project(live, self._origin) and not is_stack_named
-        if is_from_elsewhere and not has_project_moved(self._project, live):
-            return [inputs.project_loss(self._stack.name, live)]
+        if of_project := [
+            *project_losses(self._project, self.identity, self._stack, live, is_stack_named=is_stack_named)
+        ]:
+            return of_project
         present, is_same_sender = self._on_disk(live.origin.files), self._relation.is_same_sender
         found = [*inputs.compose_file_losses(live, self._origin, present, is_same_sender=is_same_sender)]
         env_files = self._left_out_env_files()
@@ -199,7 +201,7 @@ class ReleaseComparison:
         found += inputs.profile_losses(live, inactive_but_deployed)
         found += variable_losses(live, self._lacking_variables(), are_stored=self._project.stored is not None)
         found += self._file_losses()
-        found += commit_losses(live, self._history)
+        found += commit_losses(live, self._history, is_job=self._relation.sender == CI_SENDER)
         return found
 
     def _lacking_variables(self) -> set[str]:
@@ -260,10 +262,11 @@ class ReleaseComparison:
         comparison = self._relation
         if any(before.ignored or before.untracked or before.edits for before, _ in pairs):
             comparison = comparison._replace(committed_since=committed_since(self._project, live.commit))
-        unfetched, edits = dict[str, str](), set[str]()
+        unfetched, edits, replaced = dict[str, str](), set[str](), set[str]()
         for before, here in pairs:
             unfetched |= files.unfetched_files(before, here)
-            edits.update(files.undone_edits(before, here, comparison))
+            for path in files.undone_edits(before, here, comparison):
+                (replaced if files.is_edited_otherwise(path, before, here, comparison) else edits).add(path)
         yield from files.unfetched_losses(unfetched)
         for before, here in contexts:
             yield from context_losses(before, here, comparison)
@@ -273,6 +276,8 @@ class ReleaseComparison:
             yield files.missing_mount_loss(name, live)
         if edits:
             yield files.edit_loss(edits, live)
+        if replaced - edits:
+            yield files.replaced_edits(replaced - edits, live)
 
     def file_changes(self) -> dict[str, FileChanges]:
         """Return the changed files of each mount whose deployed files are known."""
@@ -285,7 +290,7 @@ class ReleaseComparison:
     def sources(self) -> ReleaseSources:
         """Return what is stored with this deployment, for the comparison of the next one."""
         project, deployed = self._project, self._deployed
-        committed = self._committed_settings()
+        committed, folder = self._committed_settings(), resolved(project.directory)
         stands_in_for_files = bool(self._left_out_env_files()) and self._takes_all_from_environment()
         env_files = inputs.env_files_to_store(self.live, self._env_files, self._on_disk(deployed.env_files))
         # what isn't sent or built this time stays in production as it is
@@ -305,7 +310,9 @@ class ReleaseComparison:
             tree=next(iter(self._history.trees), ""),
             project_commit=self._history.project_commit,
             ancestors=ancestors_to_store(self.live, self._history),
-            recent_commits=read_recent_commits(resolved(project.directory)),
+            recent_commits=read_recent_commits(folder, pathspecs(folder, paths_of(project))),
+            shared_commit=shared_commit_to_store(self.live, self._history),
+            branch=self._history.branch,
             env_files=deployed.env_files if stands_in_for_files else tuple(env_files),
             profiles=self._profiles,
             committed_files=tuple(sorted(committed_files.intersection(self._read_files))),

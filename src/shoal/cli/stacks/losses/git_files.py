@@ -8,8 +8,6 @@ a submodule that nobody has checked out.
 from __future__ import annotations
 
 import os
-import posixpath
-import unicodedata
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -17,6 +15,7 @@ from shoal.cli.stacks.git.checkout import ask_git
 from shoal.cli.stacks.git.folders import git_folders
 from shoal.cli.stacks.git.work_trees import work_tree_of
 from shoal.core.losses.files import OUTDATED_SUBMODULE, SPARSE, SUBMODULE
+from shoal.core.losses.listings import project_path
 from shoal.model.containers.release_sources import Edit
 
 _SUBMODULE_MODE, _LINK_MODE = "160000", "120000"
@@ -34,12 +33,6 @@ class GitFiles:
     unignored: set[str] = field(default_factory=set)
     unfetched: dict[str, str] = field(default_factory=dict)
     submodules: dict[str, str] = field(default_factory=dict)
-
-
-def project_path(name: str, inner: str) -> str:
-    """Return the path in the project of what is `inner` in the folder `name`. A Mac has accents apart; git doesn't."""
-    path = posixpath.normpath(posixpath.join(name, inner))
-    return unicodedata.normalize("NFC", path.encode(errors="replace").decode())
 
 
 def read_git_files(root: Path, name: str, project_folder: Path) -> GitFiles | None:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import posixpath
 import re
 import socket
 from collections.abc import Sequence
@@ -17,15 +16,20 @@ from pathlib import Path
 
 from shoal.cli.stacks.git.checkout import ask_git, is_commit_id, is_shallow, paths_of, pathspecs, resolved
 from shoal.cli.stacks.git.work_trees import work_tree_of
-from shoal.cli.stacks.losses.git_files import project_path
 from shoal.cli.stacks.losses.git_hotfixes import judged_by_files
 from shoal.compose.loading.project import Project
-from shoal.core.losses.commits import MAX_ANCESTORS, History, short_id
+from shoal.core.losses.commits import MAX_ANCESTORS, History, has_live_commit, short_id
+from shoal.core.losses.listings import project_path
 from shoal.model.deployments import LiveRelease
 from shoal.model.stacks.effects import CI_SENDER
 
 _RAW = ("--raw", "-z", "--no-abbrev", "--no-renames")
 _RAW_LOG = ("log", *_RAW, "--format=", "--no-relative", "--no-show-signature")
+# of GitHub, Gitea and Forgejo; GitLab and Woodpecker; Bitbucket; CircleCI
+_BRANCH_VARIABLES = (
+    "GITHUB_HEAD_REF", "GITHUB_REF", "CI_MERGE_REQUEST_SOURCE_BRANCH_NAME", "CI_COMMIT_SOURCE_BRANCH",
+    "CI_COMMIT_BRANCH", "BITBUCKET_BRANCH", "CIRCLE_BRANCH",
+)  # fmt: skip
 _COMMITTED_AT = re.compile(r"^committer .* ([0-9]{1,12}) \S+$", re.MULTILINE)
 
 
@@ -50,6 +54,7 @@ def read_history(project: Project, live: LiveRelease) -> History:
         committed_at_seconds=int(committed_at[1]) if committed_at else 0,
         ancestors=list(dict.fromkeys(parents)),
         cut_at=sorted(set(parents) - set(commits)) if is_shallow(folder) else (),
+        branch=_branch(folder),
     )
     if live.commit == history.commit:
         return history
@@ -65,9 +70,21 @@ def read_history(project: Project, live: LiveRelease) -> History:
             amended = _as_amended(folder, commit)
             if amended != commit and _lacking_commits(folder, amended, only) == []:
                 lacking = []
-        history = history._replace(lacking=lacking)
+        is_before_live = bool(lacking) and ask_git(folder, "merge-base", "--is-ancestor", "HEAD", commit) is not None
+        history = history._replace(lacking=lacking, is_before_live=is_before_live)
         break
-    return history if history.lacking == [] else judged_by_files(folder, live, history)
+    return history if has_live_commit(live, history) else judged_by_files(folder, live, history, only)
+
+
+def _branch(folder: Path) -> str:
+    """Most jobs check out a commit, and have its branch only in a variable. A tag is no branch."""
+    if own := (ask_git(folder, "symbolic-ref", "--quiet", "--short", "HEAD") or "").strip():
+        return own
+    for name in _BRANCH_VARIABLES:
+        value = os.environ.get(name, "").removeprefix("refs/heads/")
+        if value and not value.startswith("refs/"):
+            return value.encode(errors="replace").decode()
+    return ""
 
 
 def _as_amended(folder: Path, commit: str) -> str:
@@ -140,19 +157,6 @@ def _from_folder(folder: Path, path: Path) -> str:
     """Both are relative to the top of the checkout."""
     shared = next(outer for outer in (folder, *folder.parents) if path.is_relative_to(outer))
     return project_path("../" * (len(folder.parts) - len(shared.parts)), path.relative_to(shared).as_posix())
-
-
-def has_project_moved(project: Project, live: LiveRelease) -> bool:
-    """Whether commits have taken the live Compose file away from the folder that is on record."""
-    if not is_commit_id(live.commit) or not live.origin.files:
-        return False
-    folder = resolved(project.directory)
-    file = posixpath.normpath(posixpath.join(live.origin.repository.partition(":")[2], live.origin.files[0]))
-    is_later = ask_git(folder, "merge-base", "--is-ancestor", live.commit, "HEAD") is not None
-    # a shallow clone may have deployed the move already, and has then left the earlier folder on record
-    was_there = bool(ask_git(folder, "rev-list", "-1", live.commit, "--", f":(top,literal){file}"))
-    is_there = ask_git(folder, "cat-file", "-e", f"HEAD:{file}") is not None
-    return is_later and was_there and not is_there
 
 
 def checkout_id(project: Project) -> str:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from shoal.cli.stacks.build_context import included, read_rules
 from shoal.cli.stacks.direct_build import build_arguments
 from shoal.cli.stacks.git.checkout import resolved
-from shoal.cli.stacks.losses.git_files import GitFiles, project_path, read_git_files
+from shoal.cli.stacks.losses.git_files import GitFiles, read_git_files
 from shoal.cli.stacks.project_files.uploads import MountContent
 from shoal.cli.windows import local_path
 from shoal.compose.builds import ImageBuild
@@ -26,7 +26,7 @@ from shoal.core.build.copies import copied_patterns, is_copied
 from shoal.core.build.ignore import IgnoreRules, Verdict
 from shoal.core.losses.files import LFS, LocalFiles
 from shoal.core.losses.generated import is_in_build_folder, is_leftover
-from shoal.core.losses.listings import DIGEST_CHARACTERS, entry_for, folders_around, with_folders
+from shoal.core.losses.listings import DIGEST_CHARACTERS, entry_for, folders_around, project_path, with_folders
 from shoal.core.project_files.merging import winner_of
 from shoal.core.project_files.repositories import is_git_name
 from shoal.core.project_files.signatures import FOLDER, content_of

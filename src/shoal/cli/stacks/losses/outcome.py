@@ -11,6 +11,7 @@ from shoal.model.base import replace
 from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.deployments import LiveRelease
 from shoal.model.stacks.effects import Effect, Kind, ValueOrigins
+from shoal.model.stacks.projects import ProjectIdentity
 
 
 class ComparisonOutcome(NamedTuple):
@@ -21,6 +22,7 @@ class ComparisonOutcome(NamedTuple):
     losses: Sequence[Effect] = ()
     file_changes: Mapping[str, FileChanges] = {}
     origins: ValueOrigins = ValueOrigins()
+    identity: ProjectIdentity | None = None
 
 
 def compare_release(
@@ -34,7 +36,9 @@ def compare_release(
             losses += compare_with(release).losses(is_stack_named=is_stack_named)
         sources = comparison.sources()
         is_news = comparison.is_news(sources)
-        return ComparisonOutcome(sources, is_news, losses, comparison.file_changes(), comparison.origins())
+        return ComparisonOutcome(
+            sources, is_news, losses, comparison.file_changes(), comparison.origins(), comparison.identity
+        )
     except Exception as error:
         # the texts of other errors may quote a value
         reason = str(error) if isinstance(error, OSError) else type(error).__name__
@@ -49,4 +53,4 @@ def failed_comparison(reason: str) -> Effect:
 def _without_checkout(sources: ReleaseSources) -> ReleaseSources:
     """The next deployment must still have the files and variables of the last one that is known."""
     anonymous = replace(sources, committed_at_seconds=0, tree="", project_commit="", ancestors=(), recent_commits=())
-    return replace(anonymous, checkout_id="", sender="")
+    return replace(anonymous, checkout_id="", sender="", branch="")

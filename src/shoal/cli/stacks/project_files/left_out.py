@@ -10,7 +10,6 @@ from pathlib import Path
 
 import click
 
-from shoal.cli.stacks.losses.git_files import project_path
 from shoal.cli.stacks.project_files.scanning import IGNORED
 from shoal.cli.stacks.project_files.uploads import MountContent, shown
 from shoal.cli.windows import local_path
@@ -18,6 +17,7 @@ from shoal.compose.file_choices import KEY, OMIT, SEND
 from shoal.compose.loading.project import Project
 from shoal.core.build.ignore import IGNORE_FILE
 from shoal.core.losses.generated import is_leftover
+from shoal.core.losses.listings import project_path
 from shoal.core.losses.loss import listed_paths
 from shoal.core.project_files.ignored import Doubt, LeftOut, is_deployed, may_be_needed
 from shoal.model.deployments import LiveRelease, Remark
