@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.losses.team import commit, git, is_quiet, write
+from tests.sim.losses.team import commit, compose, git, is_quiet, write
 
 LINES = "\n".join("123456789")
 
@@ -128,3 +128,14 @@ def test_jobs_deploy_amended_commits_and_other_branches_but_no_earlier_commit(te
     git(main, "switch", "-q", "--detach")
     monkeypatch.setenv("GITHUB_REF", "refs/heads/main")
     assert is_quiet(team.deploy(main))
+
+
+def test_an_empty_commit_hides_no_earlier_one(team, monkeypatch):
+    ann = team.begin({"compose.yaml": compose({"hostname": "web${BUILD}"})})
+    overtaken = team.clone("overtaken", "--depth=1")
+    monkeypatch.setenv("CI", "true")
+    for files in ({"site/index.html": "two"}, {}):
+        commit(ann, files)
+        monkeypatch.setenv("BUILD", str(len(files)))
+        team.deploy(ann)
+    assert "an earlier commit" in team.deploy(overtaken, fails=True)

@@ -135,6 +135,7 @@ def test_a_build_gets_what_a_file_names(context, team, files, sent):
     ("files", "path"),
     [
         (building("COPY . ."), ".env"),
+        (building("COPY . ."), "production.env"),
         (building("COPY * /"), "dist/a.js"),
         (building("COPY .env* /"), ".env.local"),
         (building("COPY site /"), "site/.env"),

@@ -1,13 +1,17 @@
 """What a build depends on."""
 
 import os
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from shoal.cli.stacks.build_inputs import BuildOffer
+from shoal.cli.stacks.build_staging import docker_arguments
 from shoal.compose.builds import ImageBuild
+from shoal.core.build.ignore import is_ignored, read_patterns
 from shoal.core.build.inputs import base_names, is_repeat
+from shoal.model.base import replace
 from shoal.model.containers.swarm_images import BuildInputs
 
 
@@ -78,3 +82,38 @@ def test_no_inputs_are_recorded_if_a_file_changes_during_the_build(offer, tmp_pa
         os.utime(tmp_path / "code", (5, 5))
     made.note_result("id")
     assert len(bodies) == (1 if is_edited else 2)
+
+
+def test_an_image_of_the_whole_context_may_stand_for_one_without_its_ignored_files(offer, tmp_path):
+    whole = offer()[1][0]["Digest"]
+    bodies = []
+    client = SimpleNamespace(post=lambda _path, body, *_: bodies.append(body) or {"IsReused": False, "Inputs": ""})
+    build = ImageBuild(
+        service="web", image="a", arguments=("--tag", "a", str(tmp_path)), left_out={str(tmp_path): ("code",)}
+    )
+    for may_reuse_whole in (True, False):
+        BuildOffer(client, replace(build, may_reuse_whole=may_reuse_whole)).is_taken()
+    assert [(body["Digest"] == whole, body["EarlierDigest"]) for body in bodies] == [(False, whole), (False, "")]
+
+
+def test_docker_gets_no_path_that_is_left_out(tmp_path):
+    main, other, staged = (tmp_path / name for name in ("main", "other", "staged"))
+    for folder in (main, other, staged):
+        folder.mkdir()
+    for name, text in {"Dockerfile": "FROM a", ".dockerignore": "/#draft\n!.env", "code": "", "key": ""}.items():
+        for folder in (main, other):
+            (folder / name).write_text(text)
+    left_out = {str(main): (".env", "[id].db"), str(other): ("key",)}
+    arguments = ("--tag", "a", "--build-context", f"lib={other}", str(main))
+    found = docker_arguments(ImageBuild(service="web", image="a", arguments=arguments, left_out=left_out), staged)
+    patterns = read_patterns(Path(f"{found[-2]}.dockerignore").read_text())
+    assert (found[-3], Path(found[-2]).read_text(), found[-1]) == ("--file", "FROM a", str(main))
+    assert [path for path in ("#draft", ".env", "[id].db", "i.db", "code") if not is_ignored(path, patterns)] == [
+        "i.db",
+        "code",
+    ]
+    assert {file.name for file in Path(found[3].removeprefix("lib=")).iterdir()} == {
+        "Dockerfile",
+        ".dockerignore",
+        "code",
+    }

@@ -21,7 +21,6 @@ from shoal.compose.loading.project import Project
 from shoal.compose.problems import Problems
 from shoal.core.build.copies import copied_patterns, is_copied
 from shoal.core.build.ignore import IgnoreRules
-from shoal.core.losses.generated import is_leftover
 from shoal.core.project_files.ignored import Doubt, LeftOut, is_deployed, is_own_env_file, may_be_needed
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.base import replace
@@ -46,18 +45,19 @@ def without_ignored_files(
     had_whole_contexts = live.sources is not None and not live.sources.leaves_ignored_files_out
     narrowed, left_out = [], list[LeftOut]()
     for build in builds:
-        paths, changes_image = {}, False
+        paths, omits_copied = {}, False
         for context in _contexts_of(build):
             unnamed = checkout.unnamed_paths(context)
             left_out += checkout.judge(context, unnamed)
-            changes_image |= any(is_copied(path, context.copied) and not is_leftover(path) for path in unnamed)
+            copied = (context.root / path for path in unnamed if is_copied(path, context.copied))
+            omits_copied |= any(map(checkout.is_omitted, copied))
             # another checkout may have deployed them
             absent = [
                 path for path in paths_within(context.root, checkout.omitted) if not (context.root / path).exists()
             ]
             if unnamed or absent:
                 paths[context.path] = (*unnamed, *absent)
-        narrowed.append(replace(build, left_out=paths, may_reuse_whole=had_whole_contexts and not changes_image))
+        narrowed.append(replace(build, left_out=paths, may_reuse_whole=had_whole_contexts and not omits_copied))
     return narrowed, left_out
 
 
@@ -105,6 +105,9 @@ class _Checkout:
     def _is_private(self, file: Path, path: str) -> bool:
         return file in self._private or is_own_env_file(path)
 
+    def is_omitted(self, file: Path) -> bool:
+        return any(map(file.is_relative_to, self.omitted))
+
     def unnamed_paths(self, context: _Context) -> list[str]:
         root = context.root
         names = names_in(root, self._folder, self._sent, [*context.copied, *context.rules.exceptions])
@@ -115,7 +118,7 @@ class _Checkout:
         name = posixpath.relpath(context.path, self._directory)
         for path in paths:
             file = context.root / path
-            if any(map(file.is_relative_to, self.omitted)):
+            if self.is_omitted(file):
                 continue
             entry, children = entry_of(name, path, file)
             if not is_copied(path, context.copied):

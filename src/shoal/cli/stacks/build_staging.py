@@ -22,7 +22,9 @@ def docker_arguments(build: ImageBuild, folder: Path) -> list[str]:
         # a Dockerfile's own list goes before that of the context, and the last --file counts
         local, dockerfile = read_local_build(build), folder / "Dockerfile"
         literal = (re.sub(r"([*?[\\])", r"\\\1", path) for path in build.left_out[build.context])
-        patterns = [*local.rules.patterns, *(f"/{path}" for path in literal)]
+        # after a slash, neither # nor ! has a meaning
+        patterns = [each if each.startswith("!") else f"/{each}" for each in local.rules.patterns]
+        patterns += (f"/{path}" for path in literal)
         dockerfile.write_bytes(local.dockerfile.encode())
         Path(f"{dockerfile}{IGNORE_FILE}").write_bytes("\n".join(patterns).encode(errors="surrogateescape"))
         arguments[-1:-1] = ["--file", str(dockerfile)]

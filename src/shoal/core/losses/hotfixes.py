@@ -27,8 +27,8 @@ def shared_commit_to_store(live: LiveRelease, history: History) -> str:
 def fix_of(live: LiveRelease, history: History) -> tuple[Sequence[RecentCommit], str]:
     """Return the live commits after the last shared one, newest first, and its id.
 
-    If no shared one is on record, that id is empty. Unless the fix is known to be longer than the record, only the
-    newest commit counts then, since the others may be the main branch's own.
+    That id is empty unless this checkout is known to have it. If nothing tells where the fix begins, only the newest
+    commit counts, since the others may be the main branch's own.
     """
     if live.sources is None:
         return (), ""
@@ -36,8 +36,10 @@ def fix_of(live: LiveRelease, history: History) -> tuple[Sequence[RecentCommit],
     # commands of 0.9 store no parents, and no merges
     parents = [commit.parent or ancestor for commit, ancestor in zip(recent, live.sources.ancestors, strict=False)]
     for count, parent in enumerate(parents, 1):
-        if parent in shared or parent == live.sources.shared_commit:
+        if parent in shared:
             return recent[:count], parent
+        if parent == live.sources.shared_commit:
+            return recent[:count], ""
     is_longer = live.sources.shared_commit in live.sources.ancestors
     return recent if is_longer else recent[:1], ""
 

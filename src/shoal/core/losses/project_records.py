@@ -7,9 +7,8 @@ from collections.abc import Callable
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.anonymous import unnamed_volumes_of
 from shoal.core.data.volumes.sharing import stack_label
-from shoal.core.losses.commits import short_id
 from shoal.core.losses.live import live_release
-from shoal.core.losses.projects import after_deployment
+from shoal.core.losses.projects import after_deployment, project_of_release
 from shoal.core.services.data_sources import is_folder
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
@@ -43,15 +42,7 @@ def plan_project_record(view: SwarmView, stack: str, sent: ProjectIdentity | Non
 
 
 def _project_of(view: SwarmView, stack: str) -> ProjectIdentity | None:
-    """A stack that only Shoal 0.9 has deployed has no record, but its live release tells a part."""
-    if (stored := STACK_PROJECTS.get(view, stack)) is not None:
-        return stored
-    live = live_release(view, stack)
-    if not live.commit or not live.origin.repository:
-        return None
-    first_commit, _, folder = live.origin.repository.partition(":")
-    commits = (short_id(live.commit), *(live.sources.ancestors if live.sources is not None else ()))
-    return ProjectIdentity(first_commit=short_id(first_commit), commits=commits, folder=folder, files=live.origin.files)
+    return STACK_PROJECTS.get(view, stack) or project_of_release(live_release(view, stack))
 
 
 def _stacks_with_services(view: SwarmView) -> set[str]:

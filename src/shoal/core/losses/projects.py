@@ -10,7 +10,7 @@ import hashlib
 import re
 from collections.abc import Collection, Iterator
 
-from shoal.core.losses.commits import MAX_ANCESTORS
+from shoal.core.losses.commits import MAX_ANCESTORS, short_id
 from shoal.core.losses.loss import loss_of
 from shoal.model.base import replace
 from shoal.model.deployments import LiveRelease
@@ -39,6 +39,15 @@ def is_other_repository(one: ProjectIdentity, other: ProjectIdentity) -> bool:
     """A shallow clone without a remote may be of any repository."""
     can_be_told = bool(one.first_commit and other.first_commit) or bool(one.remotes and other.remotes)
     return can_be_told and not is_same_repository(one, other)
+
+
+def project_of_release(live: LiveRelease) -> ProjectIdentity | None:
+    """A stack that only Shoal 0.9 has deployed has no record, but its live release tells a part."""
+    if not live.commit or not live.origin.repository:
+        return None
+    first_commit, _, folder = live.origin.repository.partition(":")
+    commits = (short_id(live.commit), *(live.sources.ancestors if live.sources is not None else ()))
+    return ProjectIdentity(first_commit=short_id(first_commit), commits=commits, folder=folder, files=live.origin.files)
 
 
 def after_deployment(known: ProjectIdentity | None, sent: ProjectIdentity) -> ProjectIdentity:

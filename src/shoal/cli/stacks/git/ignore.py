@@ -26,11 +26,20 @@ _IGNORES_CASE = ("--type=bool", "core.ignorecase")
 class Unignored:
     """What git lists in the checkout `top`. The index may spell a name differently than the disk does."""
 
-    def __init__(self, top: Path, paths: Iterable[str], checkouts: Iterable[str] = (), *, ignores_case: bool) -> None:
+    def __init__(
+        self,
+        top: Path,
+        paths: Iterable[str],
+        checkouts: Iterable[str] = (),
+        untracked: Iterable[str] = (),
+        *,
+        ignores_case: bool,
+    ) -> None:
         self._top_length = len(top.as_posix().rstrip("/")) + 1
         self._ignores_case = ignores_case
         self._listed = {self._spelling(path.rstrip("/")) for path in paths}
         self._checkouts = {self._spelling(path.rstrip("/")) for path in checkouts}
+        self._untracked = set(map(self._spelling, untracked))
         self._folders: set[str] = set()
         for path in self._listed:
             folder = posixpath.dirname(path)
@@ -42,6 +51,10 @@ class Unignored:
         """Whether git lists a file, or something in a folder."""
         key = self._key(file)
         return key in self._listed or key in self._folders
+
+    def is_tracked(self, file: str) -> bool:
+        """In a copy without its repository, all that isn't ignored counts as tracked."""
+        return self.has(file) and self._key(file) not in self._untracked
 
     @property
     def is_empty(self) -> bool:
@@ -71,10 +84,9 @@ class GitRules:
         self._root, self._project = root, project
         self._listings: dict[Path, Unignored | None] = {}
 
-    def has(self, file: Path) -> bool:
-        """Whether git is known not to ignore a file."""
+    def tracks(self, file: Path) -> bool:
         listing = self._listing(file.parent)
-        return listing is not None and listing.has(str(file))
+        return listing is not None and listing.is_tracked(str(file))
 
     def ignores(self, file: Path) -> bool:
         listing = self._listing(file.parent)
@@ -124,7 +136,9 @@ def unignored(folder: Path, tree: WorkTree) -> Unignored:
     # a copy without its repository, or the checkout of another user
     with tempfile.TemporaryDirectory() as temporary:
         _make_stand_in(Path(temporary), tree.repository)
-        return _listing(folder, tree.top, f"--git-dir={temporary}", f"--work-tree={tree.top}")
+        return _listing(
+            folder, tree.top, f"--git-dir={temporary}", f"--work-tree={tree.top}", has_index=tree.repository is not None
+        )
 
 
 def _is_trusted(tree: WorkTree) -> bool:
@@ -134,7 +148,7 @@ def _is_trusted(tree: WorkTree) -> bool:
     return tree.is_from_variables or run_git(tree.top, "rev-parse", "--git-dir").returncode == 0
 
 
-def _listing(folder: Path, top: Path, *options: str) -> Unignored:
+def _listing(folder: Path, top: Path, *options: str, has_index: bool = True) -> Unignored:
     ignores_case = _setting(top, *options, "config", *_IGNORES_CASE) == "true"
     # from the top, since the index may spell the folder's own name differently too
     magic = "literal,icase" if ignores_case else "literal"
@@ -152,7 +166,9 @@ def _listing(folder: Path, top: Path, *options: str) -> Unignored:
             submodules.append(path)
     untracked = lines("--others", "--exclude-standard")
     nested = [path for path in untracked if path.endswith("/")]
-    return Unignored(top, [*tracked, *untracked], [*submodules, *nested], ignores_case=ignores_case)
+    return Unignored(
+        top, [*tracked, *untracked], [*submodules, *nested], untracked if has_index else (), ignores_case=ignores_case
+    )
 
 
 def _make_stand_in(stand_in: Path, repository: GitFolders | None) -> None:

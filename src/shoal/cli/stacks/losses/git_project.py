@@ -16,6 +16,7 @@ from shoal.core.losses.projects import (
     is_same_repository,
     new_name_losses,
     other_project_loss,
+    project_of_release,
     remote_digest,
 )
 from shoal.model.deployments import LiveRelease
@@ -42,7 +43,7 @@ def read_identity(project: Project, checkout: Checkout, history: History) -> Pro
 def project_losses(
     project: Project, own: ProjectIdentity, desired: Stack, live: LiveRelease, *, is_stack_named: bool
 ) -> Iterator[Effect]:
-    known, stack = live.project, desired.name
+    known, stack = live.project or project_of_release(live), desired.name
     if known is None:
         if stack == project.default_name and not is_stack_named and not os.environ.get(NAME_VARIABLE):
             containers = (spec["TaskTemplate"]["ContainerSpec"] for spec in desired.services.values())

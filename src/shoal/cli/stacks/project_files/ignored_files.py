@@ -71,7 +71,7 @@ def unnamed_paths(
             if is_git_name(entry.name) or (verdict.is_ignored and not is_searched):
                 continue
             if not is_folder and is_private(file, path):
-                if not names.spell_out(path) and not git.has(file):
+                if not names.spell_out(path) and not git.tracks(file):
                     yield path
             elif not verdict.is_ignored and not _is_wanted(path, names, is_folder=is_folder) and git.ignores(file):
                 yield path
