@@ -1,4 +1,4 @@
-"""A small BuildKit for tests: it speaks gRPC on a socket, and knows FROM, ENV, LABEL, CMD, COPY and a RUN that fails.
+"""A small BuildKit for tests: it speaks gRPC on a socket, and knows ARG, FROM, ENV, LABEL, CMD, COPY and a failing RUN.
 
 It fetches the context, takes the base image from where the source policy says, and pushes the result, as the real one
 does. A program named `buildkitd` runs it, too: `python -m tests.doubles.buildkit --addr unix:///path`.
@@ -22,6 +22,7 @@ import urllib.error
 import urllib.request
 from contextlib import suppress
 from pathlib import Path
+from string import Template
 
 from shoal.builder.grpc import RESPONSE_HEADERS, STATUS, call, call_headers, frame, messages, refuse
 from shoal.builder.http2 import Connection, Stream
@@ -249,6 +250,21 @@ def read_archive(options: dict[str, str]) -> tuple[bytes, dict[str, bytes]]:
     return dockerfile, files
 
 
+def layer_of(files: dict[str, bytes], source: str, destination: str) -> io.BytesIO:
+    """`source`: a file, or `.` for all."""
+    if source == ".":
+        copied = {f"{destination.rstrip('/')}/{name}": content for name, content in files.items()}
+    else:
+        copied = {destination + source if destination.endswith("/") else destination: files[source]}
+    layer = io.BytesIO()
+    with tarfile.open(fileobj=layer, mode="w") as tar:
+        for name, content in copied.items():
+            entry = tarfile.TarInfo(name.lstrip("/"))
+            entry.size = len(content)
+            tar.addfile(entry, io.BytesIO(content))
+    return layer
+
+
 def build(request: Message, steps: list[str], blobs: Path | None = None, synced: tuple | None = None) -> None:
     """Build what a SolveRequest asks for, and push it. `synced`: the Dockerfile and the files. Raises BuildFailed."""
     exporter = request.messages(13)[0]
@@ -257,6 +273,7 @@ def build(request: Message, steps: list[str], blobs: Path | None = None, synced:
     lines = [line for line in dockerfile.decode().splitlines() if line.strip()]
     manifest: dict = {}
     config: dict = {}
+    arguments = {}
     target = Registry(exporter.mapping(2)["name"])
     policies = request.messages(12) or (Message(),)
     # like the real one, it reports only instructions that fetch or change files
@@ -266,8 +283,11 @@ def build(request: Message, steps: list[str], blobs: Path | None = None, synced:
             steps.append(f"[{reported.index(line) + 1}/{len(reported)}] {line}")
         word, _, rest = line.partition(" ")
         settings = config.setdefault("config", {})
-        if word == "FROM":
-            manifest, config = Registry(converted(rest, policies[0])).base()
+        if word == "ARG":
+            name, _, default = rest.partition("=")
+            arguments[name] = options.get(f"build-arg:{name}", default)
+        elif word == "FROM":
+            manifest, config = Registry(converted(Template(rest).safe_substitute(arguments), policies[0])).base()
         elif word == "ENV":
             settings["Env"] = [*(settings.get("Env") or ()), rest]
         elif word == "LABEL":
@@ -277,13 +297,7 @@ def build(request: Message, steps: list[str], blobs: Path | None = None, synced:
         elif word == "CMD":
             settings["Cmd"] = json.loads(rest)
         elif word == "COPY":
-            source, destination = shlex.split(rest)
-            destination += source if destination.endswith("/") else ""
-            layer = io.BytesIO()
-            with tarfile.open(fileobj=layer, mode="w") as tar:
-                entry = tarfile.TarInfo(destination.lstrip("/"))
-                entry.size = len(files[source])
-                tar.addfile(entry, io.BytesIO(files[source]))
+            layer = layer_of(files, *shlex.split(rest))
             config["rootfs"]["diff_ids"].append(digest_of(layer.getvalue()))
             packed = gzip.compress(layer.getvalue(), mtime=0)
             if blobs is not None:
