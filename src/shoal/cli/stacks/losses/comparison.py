@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import posixpath
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 
 from shoal.cli.stacks.git.checkout import origin_of, paths_of, pathspecs, read_checkout, resolved
@@ -63,6 +64,7 @@ from shoal.model.containers.project_files import sent_files
 from shoal.model.containers.release_sources import ReleaseSources, SourceFiles
 from shoal.model.deployments import LiveRelease
 from shoal.model.stacks.effects import CI_SENDER, Effect, ValueOrigins
+from shoal.model.stacks.projects import ProjectIdentity
 
 
 class ReleaseComparison:
@@ -95,7 +97,6 @@ class ReleaseComparison:
         self._checkout = read_checkout(project.directory, paths_of(project))
         self._origin = origin_of(project, self._checkout)
         self._history = read_history(project, live)
-        self.identity = read_identity(project, self._checkout, self._history)
         variables = read_variables(
             project,
             stack,
@@ -140,6 +141,10 @@ class ReleaseComparison:
         self._emptied_mounts = [name for name, content in mounts.items() if content.is_emptied]
         with_files = {name for name, deployed in self._deployed.mounts.items() if deployed.digests}
         self._unsent_mounts = with_files - mounts.keys()
+
+    @cached_property
+    def identity(self) -> ProjectIdentity:
+        return read_identity(self._project, self._checkout, self._history)
 
     def _moved_mounts(self, mounts: Mapping[str, MountContent]) -> dict[str, SourceFiles]:
         """Return the deployed files of the mounts that have only got another name, by their new names."""
