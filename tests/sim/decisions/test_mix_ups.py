@@ -68,7 +68,7 @@ def test_only_another_project_of_the_same_name_is_refused(swarm, monkeypatch, ma
     monkeypatch.chdir(f"../{folder}")
     deploy(swarm, fails=is_refused, web=service(1), worker=service(2))
     assert releases_of(swarm, "worker") == ([] if is_refused else [2])
-    deploy(swarm, "shop", web=service(1), worker=service(3))
+    deploy(swarm, "shop --accept-losses" if is_refused and making else "shop", web=service(1), worker=service(3))
     deploy(swarm, web=service(1), worker=service(4))
 
 

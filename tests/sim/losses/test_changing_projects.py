@@ -126,6 +126,10 @@ def test_a_mount_keeps_its_files_under_another_name(team, source):
         git(ann, "mv", "site", "public")
     commit(ann, {"compose.yaml": compose({"volumes": [f"{source}:/www:ro"]})})
     assert "/local.php, which ann@" in team.deploy(team.clone("bob"), fails=True)
+    if source == ".":
+        assert "{./site/local.php: send}" in team.deploy(ann, fails=True)
+        sent = {"x-shoal-files": {"./site/local.php": "send"}}
+        commit(ann, {"compose.yaml": compose({"volumes": [".:/www:ro"]}, sent)})
     assert is_quiet(team.deploy(ann))
 
 

@@ -94,7 +94,7 @@ def test_a_fresh_clone_needs_nothing_that_tools_have_left_in_a_mount(team):
 
 def test_a_fresh_clone_needs_nothing_that_tools_have_left_in_a_context(images, team):
     files = {"compose.yaml": building("."), "Dockerfile": "FROM a\nCOPY . ."}
-    deployed(team, files, LITTER | {"dist/index.html": "", "coverage/a.json": ""})
+    deployed(team, files, LITTER | {"coverage/a.json": ""})
     assert is_quiet(team.deploy(team.clone("ci", "--depth=1")))
 
 

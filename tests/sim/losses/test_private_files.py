@@ -22,7 +22,7 @@ def project(choices=(), volumes=(".:/www:ro",)):
 
 
 def begin(team, choices=(), **options):
-    ann = team.begin({".gitignore": "\n".join(PRIVATE), **PUBLIC, **project(choices, **options)})
+    ann = team.begin({".gitignore": "\n".join(f"/{name}" for name in PRIVATE), **PUBLIC, **project(choices, **options)})
     write(ann, PRIVATE)
     return ann
 
@@ -47,6 +47,7 @@ def test_what_is_live_needs_a_decision(team, monkeypatch, choice, is_recorded):
     ann = begin(team)
     with monkeypatch.context() as earlier_version:
         earlier_version.setattr("shoal.cli.stacks.project_files.read_only.withheld_files", lambda *_: {})
+        earlier_version.setattr("shoal.cli.stacks.git.ignore.GitRules.ignores", lambda *_: False)
         if not is_recorded:
             earlier_version.setattr("shoal.cli.stacks.losses.comparison.ReleaseComparison.sources", lambda _: None)
             earlier_version.setattr("shoal.cli.stacks.losses.comparison.ReleaseComparison.is_news", lambda *_: False)

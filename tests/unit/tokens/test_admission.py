@@ -168,7 +168,7 @@ async def update(team, client, kind, spec, query=""):
 async def test_what_an_administrator_has_given_is_not_inherited(team):
     client = await team.token()
     task = await team.add_task(await team.create("services", mounting("bind", "/")))
-    assert "more than this token may have" in (await update(team, client, "services", service())).message
+    assert "as it is deployed: Mounts" in (await update(team, client, "services", service())).message
     assert (await client.call("POST", "/shoal/services/shop_new/run", {"Args": ["sh"]})).status == 403
     assert (await update(team, team.root, "services", service())).status == 200
     assert (await update(team, client, "services", service(), "&rollback=previous")).status == 403

@@ -179,11 +179,18 @@ def _check_writes(view: View, token: Token, specs: Sequence[OwnedSpec], removed:
         for spec in specs
         for need in admission.unmet_needs_to_write(spec)
     ]
-    for spec in (each for each in specs if replaces and isinstance(each, ServiceSpec)):
+    replacing = [spec for spec in specs if replaces and isinstance(spec, ServiceSpec)]
+    for spec in replacing:
         field = f"service {spec.name[:64]}, as it is deployed"
         needs += (need._replace(field=f"{field}: {need.field}") for need in admission.unmet_needs_to_replace(spec))
     for stored in filter(None, map(view.service_named, removed)):
         field = f"service {stored.spec.name}, which would be removed"
         needs += (need._replace(field=f"{field}: {need.field}") for need in admission.unmet_needs(stored.spec))
     if needs:
+        # the next token must not be refused for these
+        for spec in replacing:
+            field = f"service {spec.name[:64]}, if it changes"
+            needs += (
+                need._replace(field=f"{field}: {need.field}") for need in admission.possible_needs_to_replace(spec)
+            )
         raise Refused(f"token {scope.token.name} is not enough", needs)

@@ -112,7 +112,7 @@ class _Checkout:
         root = context.root
         names = names_in(root, self._folder, self._sent, [*context.copied, *context.rules.exceptions])
         git = self._git_by_root.setdefault(root, GitRules(root, self._folder))
-        return unnamed_paths(root, git, names, context.rules, self._is_private)
+        return unnamed_paths(root, git, names, context.rules, self._is_private, [*self._private, *self.omitted])
 
     def judge(self, context: _Context, paths: Iterable[str]) -> Iterator[LeftOut]:
         name = posixpath.relpath(context.path, self._directory)

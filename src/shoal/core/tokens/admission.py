@@ -144,15 +144,17 @@ class Admission:
         stored = self._view.service_named(spec.name)
         if stored is None or not self._scope.owns(stored):
             return []
-        needs = self.unmet_needs(stored.spec)
-        if not is_same_spec(stored.spec, spec):
-            needs += self._of_swarm_job(spec)
-            config = update_config(spec, rollback=False, defaults=stored.update_defaults)
-            if stored.previous_spec is not None and is_unfinished(stored) and config.failure_action == "rollback":
-                # a release on trial leaves the way back as it is
-                needs += self.unmet_needs(stored.previous_spec)
         of_spec = self.unmet_needs(spec)
-        return [need for need in dict.fromkeys(needs) if need not in of_spec]
+        return [need for need in self.unmet_needs(stored.spec) if need not in of_spec]
+
+    def possible_needs_to_replace(self, spec: ServiceSpec) -> list[Need]:
+        """Return what the token lacks if the spec turns out to be a change. Only its write can tell that."""
+        stored = self._view.service_named(spec.name)
+        needs = self._of_swarm_job(spec)
+        if stored is not None and self._scope.owns(stored) and stored.previous_spec and is_unfinished(stored):
+            # a release on trial leaves the way back as it is
+            needs += self.unmet_needs(stored.previous_spec)
+        return needs
 
     def unmet_needs(self, spec: OwnedSpec) -> list[Need]:
         """Return what the token lacks to have a spec. A kept volume is the service's own, whatever its name."""

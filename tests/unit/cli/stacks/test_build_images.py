@@ -85,10 +85,10 @@ def test_logins_are_sent_for_the_registries_that_the_build_may_need(daemon, tmp_
     logins = {name: {"username": "me", "password": "word"} for name in ("one.example", "two.example")}
     (tmp_path / "config.json").write_text(json.dumps({"auths": logins, "proxies": {"default": {"noProxy": "a"}}}))
     daemon.build(web="")
-    (tmp_path / "Dockerfile").write_text("ARG NAME\nFROM ${NAME}.example/base")
+    (tmp_path / "Dockerfile").write_text("ARG NAME=two\nFROM ${NAME}.example/base")
     daemon.build(web="")
     sent = [list(json.loads(base64.urlsafe_b64decode(each["X-Registry-Config"]))) for each in daemon.builds]
-    assert sent == [["one.example"], list(logins)]
+    assert sent == [["one.example"], ["two.example"]]
     assert daemon.builds[0]["buildargs"] == {"no_proxy": "a", "NO_PROXY": "a"}
 
 

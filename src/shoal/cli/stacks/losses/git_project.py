@@ -68,5 +68,8 @@ def _is_beside(project: Project, own: ProjectIdentity, known: ProjectIdentity) -
         return False
     file = posixpath.normpath(posixpath.join(known.folder, known.files[0]))
     own_files = {posixpath.normpath(posixpath.join(own.folder, each)) for each in own.files}
-    is_there = ask_git(resolved(project.directory), "cat-file", "-e", f"HEAD:{file}") is not None
+    folder = resolved(project.directory)
+    is_on_disk = os.path.lexists(folder / posixpath.relpath(f"/{file}", f"/{own.folder}"))
+    # a sparse checkout may leave it out
+    is_there = is_on_disk or ask_git(folder, "cat-file", "-e", f"HEAD:{file}") is not None
     return is_there and file not in own_files

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from shoal.cli.stacks.git.checkout import resolved
 from shoal.cli.stacks.git.ignore import GitRules
-from shoal.cli.stacks.project_files.private_files import real_path
+from shoal.cli.stacks.project_files.private_files import real_path, withheld_files
 from shoal.cli.stacks.project_files.scanning import IGNORED, PRIVATE
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
@@ -45,17 +45,23 @@ def unnamed_in_mount(project: Project, stack: Stack, source: str, naming: Collec
     def is_private(file: Path, path: str) -> bool:
         return is_own_env_file(path) and git.ignores(file)
 
-    paths = unnamed_paths(root, git, names, IgnoreRules(()), is_private)
+    paths = unnamed_paths(root, git, names, IgnoreRules(()), is_private, withheld_files(project, stack, ()))
     return {path: PRIVATE if is_own_env_file(path) and (root / path).is_file() else IGNORED for path in paths}
 
 
 def unnamed_paths(
-    root: Path, git: GitRules, names: Names, rules: IgnoreRules, is_private: Callable[[Path, str], bool]
+    root: Path,
+    git: GitRules,
+    names: Names,
+    rules: IgnoreRules,
+    is_private: Callable[[Path, str], bool],
+    singled_out: Collection[Path],
 ) -> list[str]:
     """Return the outermost ones, of those that `rules` let pass. `is_private`: a file needs its own name.
 
-    Raises InvalidArgument.
+    `singled_out`: paths that get their own decision, and so don't go with a folder around them. Raises InvalidArgument.
     """
+    searched = {folder for path in singled_out for folder in path.parents}
 
     def below(folder: Path, prefix: str, parent: Verdict) -> Iterator[str]:
         check_depth(root, prefix)
@@ -73,7 +79,12 @@ def unnamed_paths(
             if not is_folder and is_private(file, path):
                 if not names.spell_out(path) and not git.tracks(file):
                     yield path
-            elif not verdict.is_ignored and not _is_wanted(path, names, is_folder=is_folder) and git.ignores(file):
+            elif (
+                not verdict.is_ignored
+                and file not in searched
+                and not _is_wanted(path, names, is_folder=is_folder)
+                and git.ignores(file)
+            ):
                 yield path
             elif is_folder:
                 yield from below(file, path, verdict)
