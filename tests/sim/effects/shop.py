@@ -102,8 +102,8 @@ def _database_upgraded_by_ann(shop: Shop) -> Path:
 
 
 def _mounted_file_changed_by_ann(shop: Shop) -> Path:
-    shop.deploy(_written(shop.ann, {"site/.env": "hunter-2"}))
-    return _written(shop.bob, {"site/.env": "hunter-1"})
+    shop.deploy(_written(shop.ann, {"site/key": "hunter-2"}))
+    return _written(shop.bob, {"site/key": "hunter-1"})
 
 
 def _scaled_to_nothing(shop: Shop) -> Path:
@@ -149,7 +149,7 @@ SCENARIOS = {
         lambda shop: _written(shop.bob, {".env": "MAIL=hunter-test"}), "MAIL", HARMFUL, HARMFUL
     ),
     "a lost route": Scenario(lambda shop: shop.edit("web", deploy={"replicas": 2}), "https://shop.localhost", HARMFUL),
-    "an outdated mounted file": Scenario(_mounted_file_changed_by_ann, "./site/.env", HARMFUL),
+    "an outdated mounted file": Scenario(_mounted_file_changed_by_ann, "./site/key", HARMFUL),
     "a site without replicas": Scenario(_scaled_to_nothing, "https://shop.localhost", HARMFUL),
     "an image from an outdated .env": Scenario(_image_chosen_by_ann, "db", HARMFUL, HARMFUL),
     "a lost mount": Scenario(lambda shop: shop.edit("db", volumes=[]), "/rows", HARMFUL),
