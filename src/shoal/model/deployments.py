@@ -11,6 +11,7 @@ from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import DeployedService
 from shoal.model.stacks.effects import ValueLedger
+from shoal.model.stacks.projects import ProjectIdentity
 
 
 class ServiceChange(Struct):
@@ -190,6 +191,9 @@ class LiveRelease(Spec):
     partly_live: tuple[LiveRelease, ...] = ()
     # no deployment of the stack has become live so far
     has_never_worked: bool = False
+    # also of a stack that has only data left. A new stack gets those of the stacks that have data instead.
+    project: ProjectIdentity | None = None
+    other_projects: dict[str, ProjectIdentity] = {}
     # the services that it has yet to remove, since it isn't live
     to_prune: tuple[str, ...] = ()
     shown_keys: tuple[str, ...] = ()
@@ -286,9 +290,5 @@ DEPLOYMENT_HEADS = RecordKind(DEPLOYMENTS.topic, DeploymentHead)
 FILLED_FOLDERS = RecordKind("filled-folders", FilledFolders)
 STACK_FOLDERS = RecordKind("stack-folders", StackFolders)
 VALUE_LEDGERS = RecordKind("stack-values", ValueLedger)
-
-
-def Remark(name, text, kind="service", topic="", detail="", is_advice=False):  # TEMPORARY
-    from shoal.model.stacks.effects import caution
-
-    return caution(text, name, topic, detail, kind)
+# by the name of the stack
+STACK_PROJECTS = RecordKind("stack-projects", ProjectIdentity)

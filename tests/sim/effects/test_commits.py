@@ -148,6 +148,15 @@ def test_an_env_file_that_ci_has_left_empty_is_no_removal(company):
         assert "PAYMENT" in company.push(fails=True)
 
 
+@pytest.mark.parametrize("text", ["MAIL=mail-1\nLEVEL=", "\n"])
+def test_a_job_that_lacks_a_secret_does_not_fall_back_on_defaults(company, text):
+    company.web["environment"]["MAIL"] = "${MAIL:-localhost}"
+    company.files_of_ci[".env"] = "MAIL=mail-1\nLEVEL=warn"
+    company.push()
+    company.files_of_ci[".env"] = text
+    assert "LEVEL" in company.push(fails=True)
+
+
 @pytest.mark.parametrize("tags", [("16.3", "17.1"), ("16.3-alpine", "16.4"), ("9.5.1", "9.6.1"), ("latest", "16")])
 def test_postgres_does_not_return_to_another_major_version_or_variant(company, tags):
     for tag in tags:

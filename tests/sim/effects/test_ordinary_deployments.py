@@ -284,6 +284,17 @@ def ci_drops_a_variable_from_its_env_file(company):
 
 
 @ordinary
+def ci_no_longer_overrides_a_default(company):
+    company.variables_of_ci["LEVEL"] = "debug"
+    company.push()
+    company.variables_of_ci.clear()
+    company.files_of_ci[".env"] += "\nLEVEL=warn"
+    company.push()
+    company.files_of_ci[".env"] = "MAIL=mail-1"
+    company.push()
+
+
+@ordinary
 def an_empty_volume_goes(company):
     for volumes in (["uploads:/uploads", "reports:/reports"], ["uploads:/uploads"]):
         company.services["worker"]["volumes"] = volumes

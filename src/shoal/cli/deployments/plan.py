@@ -142,5 +142,5 @@ def _findings(draft: Draft, answer: ReleasePlan, changes: Iterable[PlannedChange
     unchanged = {change.name for change in changes if change.kind == "service" and change.action == KEEP}
     findings = draft.findings.without(unchanged)
     # the refusals would repeat the obstacles, with less advice
-    obstacles = [*findings.obstacles, *as_obstacles(draft.mount_obstacles)] or as_obstacles(answer.refusals)
-    return findings._replace(obstacles=obstacles, effects=[*findings.effects, *draft.writable.warnings])
+    obstacles = [*findings.obstacles, *draft.mount_obstacles] or as_obstacles(answer.refusals)
+    return findings._replace(obstacles=obstacles)

@@ -11,16 +11,19 @@ from shoal.cli.deployments.effects.consent import Consent, has_person, says_yes
 from shoal.cli.deployments.effects.own_checks import with_own_checks
 from shoal.cli.deployments.policy import DeploymentPolicy
 from shoal.cli.deployments.pruning import services_to_prune
-from shoal.cli.effects import is_warning, refusal_lines
+from shoal.cli.effects import refusal_lines
 from shoal.cli.session import connect
+from shoal.cli.stacks.build_ignored import without_ignored_files
 from shoal.cli.stacks.check import StackCheckResult, check_with_swarm
 from shoal.cli.stacks.files import load_stack
 from shoal.cli.stacks.image_choices import ImageChoices, choose_images, read_image_wishes
 from shoal.cli.stacks.losses.comparison import ReleaseComparison, deployed_mount_names
 from shoal.cli.stacks.losses.outcome import ComparisonOutcome, compare_release
 from shoal.cli.stacks.options import StackOptions
+from shoal.cli.stacks.project_files.checkouts_on_nodes import exposed_file_obstacles
 from shoal.cli.stacks.project_files.deliveries import decide_deliveries
-from shoal.cli.stacks.project_files.private_files import private_file_remarks
+from shoal.cli.stacks.project_files.left_out import left_out_effects, left_out_of_mounts
+from shoal.cli.stacks.project_files.private_files import private_file_effects
 from shoal.cli.stacks.project_files.read_only import with_project_files
 from shoal.cli.stacks.project_files.uploads import MountContent, Upload
 from shoal.cli.stacks.project_files.writable import WritableMounts
@@ -37,11 +40,12 @@ from shoal.compose.loading.project import Project
 from shoal.compose.problems import Problems
 from shoal.compose.pull_policies import Building
 from shoal.compose.stack import Stack, with_deployed_values
+from shoal.core.effects.harm import at_level
 from shoal.core.effects.keys import salt_of, salted
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.base import replace
 from shoal.model.deployments import LiveRelease
-from shoal.model.stacks.effects import Effect
+from shoal.model.stacks.effects import Effect, Level
 from shoal.model.variables import StoredVariables
 
 RESOLVES = ("always", "changed", "never")
@@ -115,7 +119,7 @@ def read_draft(request: Request) -> Draft:
     comparison = with_own_checks(comparison, selection, draft.project, draft.desired, current, current.live)
     draft = draft._replace(comparison=comparison)
     # a build may fail for these very reasons
-    request.consent.report.show(draft.as_shown(filter(is_warning, current.effects)))
+    request.consent.report.show(draft.as_shown(current.effects))
     if draft.is_refused:
         _assume_new_images(draft)
     return draft
@@ -149,7 +153,8 @@ def _adapted_to_swarm(request: Request) -> Draft:
         report.earlier_keys = () if shows_all_advice else current.live.shown_keys
         report.show(desired.advice)
         images = choose_images(current, project, desired, wishes, problems)
-        builds = (*images.builds, *recipe_builds(current.client, project, renews=options.renews_recipes))
+        own_builds, left_out = without_ignored_files(project, desired.file_choices, images.builds, current.live)
+        builds = (*own_builds, *recipe_builds(current.client, project, renews=options.renews_recipes))
         current.built = images.local_images | {build.image for build in builds}
         current.obstacles += recipe_obstacles(project, desired, current)
         removed = services_to_prune(project, desired, current, options.prunes, request.policy)
@@ -164,6 +169,7 @@ def _adapted_to_swarm(request: Request) -> Draft:
         new_folders = [path for path, _ in findings.folders]
         writable = WritableMounts(project, desired, current, new_folders)
         desired = replace(desired, filled_paths=tuple(writable.filled))
+        exposed = exposed_file_obstacles(project, desired, current)
     except ShoalError:
         # an error in the files may be the cause, so it comes first
         raise_file_errors(problems, desired, invalid)
@@ -174,11 +180,12 @@ def _adapted_to_swarm(request: Request) -> Draft:
     if invalid or problems.messages:
         raise_file_errors(problems, desired, findings.obstacles)
     uploads, mounts = [*uploads, *writable.uploads], copies | writable.contents
-    undecided, advice = private_file_remarks(
-        mounts, deployed_mount_names(current, current.by_kind["service"]), current.live
-    )
-    findings = findings._replace(effects=[*findings.effects, *advice])
-    obstacles = [*writable.obstacles, *undecided]
+    deployed_mounts = deployed_mount_names(current, current.by_kind["service"])
+    left_out += left_out_of_mounts(project, copies, deployed_mounts, current.live)
+    of_files = [*writable.effects, *private_file_effects(mounts, deployed_mounts, current.live), *exposed]
+    of_files += left_out_effects(left_out)
+    obstacles = at_level(Level.REFUSAL, of_files)
+    current.effects += [effect for effect in of_files if effect not in obstacles]
     return Draft(
         request, project, desired, current, findings, images, builds, removed, writable, uploads, mounts, obstacles
     )

@@ -80,6 +80,7 @@ def _provenance(draft: Draft, checkout: Checkout) -> Provenance:
         origin=origin_of(draft.project, checkout),
         sources=draft.comparison.sources,
         values=draft.comparison.origins,
+        project=draft.comparison.identity,
         is_news=draft.findings.has_other_files or draft.comparison.is_news,
     )
 

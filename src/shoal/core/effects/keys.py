@@ -26,7 +26,7 @@ _UNSAFE = re.compile(r"[^A-Za-z0-9_./-]+")
 
 
 def key_of(effect: Effect) -> str:
-    subject = min(effect.names, default="") or effect.name or effect.service or effect.place.path
+    subject = next(iter(effect.names), "") or effect.name or effect.service or effect.place.path
     words = _UNSAFE.sub("-", subject.removeprefix("https://"))[:MAX_OBJECT_CHARACTERS].strip("-")
     digest = digest_of(subject, *sorted(effect.names), effect.loss or effect.text, effect.change)
     return ":".join(filter(None, (effect.kind, words, digest)))

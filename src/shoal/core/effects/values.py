@@ -95,7 +95,7 @@ def _effect(kind: str, service: str, names: list[str], verb: _Verb, about: Value
         loss=loss,
         remedy=remedy,
         evidence=about.evidence,
-        names=tuple(names),
+        names=tuple(sorted(names)),
     )
 
 

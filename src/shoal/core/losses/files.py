@@ -89,7 +89,9 @@ def unfetched_losses(unfetched: Mapping[str, str]) -> Iterator[Effect]:
     for reason, (what, command) in _UNFETCHED.items():
         if paths := [path.rstrip("/") for path in unfetched if unfetched[path] == reason]:
             leave_out = "if no service needs it, list it in .dockerignore, or `omit` it in x-shoal-files"
-            yield loss_of(what.format(listed_paths(paths)), f"run `{command}`, or let CI fetch that; {leave_out}")
+            yield loss_of(
+                what.format(listed_paths(paths)), f"run `{command}`, or let CI fetch that; {leave_out}", names=paths
+            )
 
 
 def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> Iterator[Effect]:
@@ -99,7 +101,7 @@ def mount_losses(name: str, deployed: SourceFiles, here: LocalFiles, comparison:
     if lacking:
         paths = listed_paths(lacking)
         what = f"{paths}, which {deployer_of(comparison.live)} has deployed from outside git, and this checkout lacks"
-        yield replace(loss_of(what, "get a copy, or build it"), text=f"Removes {paths}")
+        yield replace(loss_of(what, "get a copy, or build it", names=[name]), text=f"Removes {paths}")
     elif here.is_missing and deployed.digests and not _may_commit_have_removed(here, comparison):
         yield missing_mount_loss(name, comparison.live)
     changes = file_changes(deployed.digests, here.files.digests)
@@ -212,6 +214,18 @@ def undone_edits(deployed: SourceFiles, here: LocalFiles, comparison: Comparison
             yield path
 
 
-def edit_loss(paths: Iterable[str], live: LiveRelease) -> Effect:
+def is_edited_otherwise(path: str, deployed: SourceFiles, here: LocalFiles, comparison: Comparison) -> bool:
+    """Whether a job has a later form of an uncommitted hotfix. It only loses one whose file is as it was before."""
+    if comparison.sender != CI_SENDER or here.git_ids is None:
+        return False
+    return here.git_ids.get(path) != deployed.edits[path].committed
+
+
+def replaced_edits(paths: Collection[str], live: LiveRelease) -> Effect:
+    text = f"Replaces the uncommitted changes that {deployer_of(live)} has deployed in {listed_paths(paths)}"
+    return Effect(text=text, names=tuple(sorted(paths)))
+
+
+def edit_loss(paths: Collection[str], live: LiveRelease) -> Effect:
     what = f"the uncommitted changes that {deployer_of(live)} has deployed in {listed_paths(paths)}"
-    return loss_of(what, "have them committed; if they are outdated, deploy once more from that checkout")
+    return loss_of(what, "have them committed; if they are outdated, deploy once more from that checkout", names=paths)

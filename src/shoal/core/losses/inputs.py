@@ -13,17 +13,6 @@ from shoal.model.deployments import LiveRelease, ProjectOrigin
 from shoal.model.stacks.effects import Effect
 
 
-def is_other_project(live: LiveRelease, origin: ProjectOrigin) -> bool:
-    are_both_known = bool(live.origin.repository and origin.repository)
-    return are_both_known and live.origin.repository != origin.repository
-
-
-def project_loss(stack: str, live: LiveRelease) -> Effect:
-    what = f"the project that {deployer_of(live)} has deployed from another git repository, or another folder of it"
-    remedy = f"give this project a `name:` of its own; to replace that stack, use `shoal deploy {stack}`"
-    return loss_of(what, remedy)
-
-
 def with_renamed_files(live: LiveRelease, new_names: Mapping[str, str]) -> LiveRelease:
     """A file that a commit has renamed must be named all the same."""
 
@@ -58,18 +47,18 @@ def compose_file_losses(
     if names_other_file and missing and missing == left_out:
         # a script may generate its file under another name each time
         if not is_same_sender:
-            yield loss_of(lacked, "get a copy")
+            yield loss_of(lacked, "get a copy", names=missing)
     elif deployed.are_files_named and (left_out or gains_default):
         what = (
             f"its choice of files: it was deployed with {_flags('-c', deployed.files)}, "
             f"but this command reads {', '.join(origin.files)}"
         )
-        yield loss_of(what, "name the same files with -c, or as COMPOSE_FILE in .env")
+        yield loss_of(what, "name the same files with -c, or as COMPOSE_FILE in .env", names=deployed.files)
     elif missing:
-        yield loss_of(lacked, "get a copy")
+        yield loss_of(lacked, "get a copy", names=missing)
     elif left_out:
         what = f"the settings of {', '.join(left_out)}, which the last deployment had"
-        yield loss_of(what, f"use {_flags('-c', deployed.files)}")
+        yield loss_of(what, f"use {_flags('-c', deployed.files)}", names=left_out)
 
 
 def left_out_env_files(live: LiveRelease, named: Sequence[str], on_disk: Collection[str]) -> list[str]:
@@ -91,7 +80,7 @@ def env_files_to_store(live: LiveRelease, named: Sequence[str], on_disk: Collect
 def env_file_loss(live: LiveRelease, left_out: Sequence[str]) -> Effect:
     deployed = (live.sources or ReleaseSources()).env_files
     what = f"the values of {', '.join(left_out)}, which {deployer_of(live)} has named"
-    return loss_of(what, f"add {_flags('--env-file', deployed)}")
+    return loss_of(what, f"add {_flags('--env-file', deployed)}", names=left_out)
 
 
 def profile_losses(live: LiveRelease, inactive_services: Mapping[str, Sequence[str]]) -> Iterator[Effect]:
@@ -105,13 +94,13 @@ def profile_losses(live: LiveRelease, inactive_services: Mapping[str, Sequence[s
     if profiles := sorted(set().union(*forgotten.values())):
         services = listed_names(name for name in forgotten if forgotten[name])
         what = f"the profile {', '.join(profiles)}, so that {services} would stay at the earlier release"
-        yield loss_of(what, f"add {_flags('--profile', profiles)}")
+        yield loss_of(what, f"add {_flags('--profile', profiles)}", names=profiles)
     # their profiles are new or renamed
     for name in sorted(name for name in forgotten if not forgotten[name]):
         what = f"the updates of {name}, which stays at the earlier release because its profile is now inactive"
         remedy = f"add {_flags('--profile', inactive_services[name][:1])}, or use `shoal service rm {name}`"
         # a team that deploys no profile uses them to keep services out of production
-        yield loss_of(what, remedy) if deployed else Effect(text=f"Ends {what}")
+        yield loss_of(what, remedy, names=[name]) if deployed else Effect(text=f"Ends {what}")
 
 
 def _left_out(live: LiveRelease, deployed: Sequence[str], chosen: Sequence[str], on_disk: Collection[str]) -> list[str]:

@@ -9,9 +9,9 @@ from shoal.model.deployments import LiveRelease
 from shoal.model.stacks.effects import Effect, Kind
 
 
-def loss_of(what: str, remedy: str = "", kind: Kind = Kind.INPUT_IS_LACKING) -> Effect:
+def loss_of(what: str, remedy: str = "", kind: Kind = Kind.INPUT_IS_LACKING, names: Iterable[str] = ()) -> Effect:
     """`what` continues the words "production loses"."""
-    return Effect(kind=kind, text=f"Removes {what}", loss=what, remedy=remedy)
+    return Effect(kind=kind, text=f"Removes {what}", loss=what, remedy=remedy, names=tuple(sorted(names)))
 
 
 def deployer_of(live: LiveRelease) -> str:

@@ -44,11 +44,21 @@ def lacking_variables(live: LiveRelease, here: LocalVariables, *, reads_committe
     return defaulted.union(blank, here.shortened).difference(here.own, committed, as_before)
 
 
+def dropped_by_job(live: LiveRelease, here: LocalVariables) -> set[str]:
+    """Return the variables that an earlier job of CI has set, and this one no longer does.
+
+    A secret that CI lacks is empty. A job that has none of several variables lacks its settings as a whole.
+    """
+    earlier = {name for name in live.inputs if "/" not in name}
+    has_lost_all = len(earlier) > 1 and earlier.isdisjoint(here.given)
+    return set() if has_lost_all else earlier.difference(here.given, here.empty)
+
+
 def variable_losses(live: LiveRelease, lacking: Collection[str], *, are_stored: bool = False) -> Iterator[Effect]:
     remedy = "set it with `shoal env set`" if are_stored else "set it in .env; in CI, check that the secret exists"
     deployer = deployer_of(live)
     if files := [name for name in lacking if "/" in name]:
         what = f"the variables of {listed_names(files)}, which {deployer} has deployed, and this checkout lacks"
-        yield loss_of(what, "get a copy, or create an empty file")
+        yield loss_of(what, "get a copy, or create an empty file", names=files)
     if names := [name for name in lacking if name not in files]:
-        yield loss_of(f"the value of {listed_names(names)}, which has none here", remedy)
+        yield loss_of(f"the value of {listed_names(names)}, which has none here", remedy, names=names)

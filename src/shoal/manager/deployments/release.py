@@ -15,6 +15,7 @@ from shoal.core.effects.harm import harmful, is_harmful
 from shoal.core.effects.keys import salt_of
 from shoal.core.effects.wording import lines_to_store, summary_lines
 from shoal.core.losses.live import changed_by_hand, live_release
+from shoal.core.losses.project_records import plan_project_record
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.services.kinds import has_clients
 from shoal.errors import Conflict, InvalidArgument
@@ -156,6 +157,7 @@ class _StagedRelease:
         record, of_last = finished_record(before, entry.view, self._draft, written, release)
         effects = [*self.effects, *release.checkout_effects]
         entry.write(plan_folder_record(entry.view, stack, release.folders, release.filled))
+        entry.write(plan_project_record(before, stack, release.provenance.project))
         if not self._is_news(effects) and not is_worth_recording(before, record, release, written):
             return Planned(entry.actions, 0)
 
