@@ -1,4 +1,4 @@
-"""What the check before a deployment finds, and the history of a stack."""
+"""The history of a stack, and what a command asks before it deploys."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import DeployedService
 from shoal.model.stacks.effects import ValueLedger
+from shoal.model.stacks.projects import ProjectIdentity
 
 
 class ServiceChange(Struct):
@@ -170,6 +171,9 @@ class StackDeployment(DeploymentHead):
     sources: ReleaseSources | None = None
     # the lines that say what it does
     effects: tuple[str, ...] = ()
+    # the keys of the advice that it or an earlier one has shown, and what the keys of the next harm are made with
+    shown_keys: tuple[str, ...] = ()
+    key_salt: str = ""
 
 
 class LiveRelease(Spec):
@@ -187,6 +191,19 @@ class LiveRelease(Spec):
     partly_live: tuple[LiveRelease, ...] = ()
     # no deployment of the stack has become live so far
     has_never_worked: bool = False
+    # also of a stack that has only data left. A new stack gets those of the stacks that have data instead.
+    project: ProjectIdentity | None = None
+    other_projects: dict[str, ProjectIdentity] = {}
+    # the services that it has yet to remove, since it isn't live
+    to_prune: tuple[str, ...] = ()
+    shown_keys: tuple[str, ...] = ()
+    key_salt: str = ""
+
+
+class ShownKeys(Spec):
+    """Body of `POST /shoal/stacks/{name}/deployments/{number}/shown`."""
+
+    keys: tuple[str, ...] = ()
 
 
 class ChangesByHand(Spec):
@@ -273,23 +290,5 @@ DEPLOYMENT_HEADS = RecordKind(DEPLOYMENTS.topic, DeploymentHead)
 FILLED_FOLDERS = RecordKind("filled-folders", FilledFolders)
 STACK_FOLDERS = RecordKind("stack-folders", StackFolders)
 VALUE_LEDGERS = RecordKind("stack-values", ValueLedger)
-
-
-class Remark(Spec):
-    """An obstacle or a warning about an object of a stack.
-
-    `topic` and `detail` say which setting it is about, so that a client can name its line: `mount` with a source or a
-    volume, `port` with `NUMBER/PROTOCOL`, `label` with its key, `logging`, `mode`, or nothing for the whole object.
-    """
-
-    name: str
-    text: str
-    kind: str = "service"
-    topic: str = ""
-    detail: str = ""
-    # a warning that is only worth saying once; the others are about data that isn't where the files expect it
-    is_advice: bool = False
-
-    @property
-    def sentence(self) -> str:
-        return f"{self.kind} {self.name}: {self.text}"
+# by the name of the stack
+STACK_PROJECTS = RecordKind("stack-projects", ProjectIdentity)

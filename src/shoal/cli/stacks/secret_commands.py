@@ -20,11 +20,13 @@ from typing import BinaryIO
 
 import click
 
+from shoal.cli.effects import print_effects
 from shoal.cli.windows import local_path
 from shoal.compose.stack import SecretCommand, Stack
 from shoal.core.validation.payload import MAX_SECRET_BYTES
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
+from shoal.model.stacks.effects import caution
 
 # a person may have to unlock the password manager
 COMMAND_SECONDS = 120.0
@@ -60,7 +62,7 @@ def _obtain_consent(commands: Collection[SecretCommand], ask: Question | None) -
             note.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             note.touch()
         except OSError as error:
-            click.echo(f"warning: your answer can't be saved in {note.parent}: {error.strerror}", err=True)
+            print_effects([caution(f"your answer can't be saved in {note.parent}: {error.strerror}")])
 
 
 def _consent_file(command: SecretCommand) -> Path:

@@ -45,6 +45,7 @@ from shoal.compose.problems import Problems
 from shoal.errors import InvalidArgument, NotFound
 from shoal.lib.user_text import decode_text
 from shoal.model.base import Struct
+from shoal.model.stacks.effects import Effect, file_advice
 from shoal.model.variables import StoredVariables
 
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
@@ -64,8 +65,10 @@ class Project(Struct):
     name: str
     values: Any
     variables: dict[str, str]
-    warnings: tuple[str, ...] = ()
+    advice: tuple[Effect, ...] = ()
     name_in_files: str = ""
+    # the same without COMPOSE_PROJECT_NAME; as it is written, with any variables
+    default_name: str = ""
     # the folder of the first file, and the paths that were written as relative ones; all are absolute here
     directory: str = "/"
     relative_paths: frozenset[str] = frozenset()
@@ -140,7 +143,7 @@ class Loader:
         self._incomplete_paths: dict[str, str] = {}
         self._files: dict[str, None] = {}
         self._private_files: set[str] = set()
-        self._warnings: dict[str, None] = {}
+        self._advice: dict[Effect, None] = {}
         self._inputs = Inputs()
         self._inherited_dependencies: set[str] = set()
         self._included_variables: dict[str, str] = {}
@@ -181,8 +184,9 @@ class Loader:
             name=name,
             values=found,
             variables=self._included_variables | values,
-            warnings=tuple(self._warnings),
+            advice=tuple(self._advice),
             name_in_files=name_in_files,
+            default_name=_written_name(documents) or _name_of_directory(self._absolute(directory)),
             directory=self._absolute(directory),
             relative_paths=frozenset(self._relative_paths),
             personal_paths=self._personal_paths,
@@ -273,9 +277,8 @@ class Loader:
         version = document.pop("version", None)
         if version is not None and str(version).split(".")[0] in {"1", "2"}:
             position = document.positions["version"]
-            self._warn(
-                f"{path}:{position.line}: version {version} is obsolete; the file is read as a current Compose file"
-            )
+            text = f"version {version} is obsolete; the file is read as a current Compose file"
+            self._warn(file_advice(text, path, position.line))
 
     def _prepared(self, path: str, variables: Variables) -> list[Document]:
         """Steps 1 to 3."""
@@ -317,7 +320,7 @@ class Loader:
                 merged = merge(without(merged, replaced), extender.extended(Source(path, directory, document)))
         for variable in variables.unset:
             self._inputs.unset[variable] = ""
-            self._warn(f"the variable {variable} is not set; using an empty string")
+            self._warn(file_advice(f"the variable {variable} is not set; using an empty string"))
         self._note_mount_sources(variables, directory)
         return _with_services(merged, _with_build_context)
 
@@ -381,8 +384,8 @@ class Loader:
                 self._expansion_limit.count_nested(position.file, complete[name])
         return Map({**values, "services": complete}, values.positions)
 
-    def _warn(self, text: str) -> None:
-        self._warnings[text] = None
+    def _warn(self, advice: Effect) -> None:
+        self._advice[advice] = None
 
 
 def _with_services(values: Map, change: Callable[[Any], Any]) -> Map:
@@ -411,11 +414,14 @@ def _with_build_context(service: Any) -> Any:
     return Map({**service, "build": Map({**build, "context": "."}, build.positions)}, service.positions)
 
 
-def _name_in(documents: Sequence[Map], values: Mapping[str, str]) -> str:
+def _written_name(documents: Sequence[Map]) -> str:
     """Return the top-level `name`; the last file with one counts."""
-    names = [str(document["name"]) for document in documents if document.get("name")]
+    return next((str(document["name"]) for document in reversed(documents) if document.get("name")), "")
+
+
+def _name_in(documents: Sequence[Map], values: Mapping[str, str]) -> str:
     try:
-        return Variables(values).text(names[-1]) if names else ""
+        return Variables(values).text(_written_name(documents))
     except ValueError:
         return ""  # reported with its position later, when all variables are replaced
 

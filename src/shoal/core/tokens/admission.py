@@ -14,6 +14,7 @@ from shoal.core.containers.tmpfs import unusual_tmpfs_options
 from shoal.core.floating_address.job import address_settings
 from shoal.core.networks.kinds import OVERLAY_DRIVER, PREDEFINED, PREDEFINED_BY_NAME
 from shoal.core.orchestrate.comparison import is_same_spec, replaces_all_tasks
+from shoal.core.orchestrate.phase import is_unfinished
 from shoal.core.routes.labels import routing_of
 from shoal.core.routes.references import find_auth_service
 from shoal.core.routes.traefik.routers import definitions_in
@@ -137,6 +138,23 @@ class Admission:
         elif not isinstance(spec, NetworkSpec):
             needs += self.dependents.of_payload(spec)
         return self._unmet(needs)
+
+    def unmet_needs_to_replace(self, spec: ServiceSpec) -> list[Need]:
+        """Return what the token lacks for the stored service of that name, beyond what it lacks for the spec."""
+        stored = self._view.service_named(spec.name)
+        if stored is None or not self._scope.owns(stored):
+            return []
+        of_spec = self.unmet_needs(spec)
+        return [need for need in self.unmet_needs(stored.spec) if need not in of_spec]
+
+    def possible_needs_to_replace(self, spec: ServiceSpec) -> list[Need]:
+        """Return what the token lacks if the spec turns out to be a change. Only its write can tell that."""
+        stored = self._view.service_named(spec.name)
+        needs = self._of_swarm_job(spec)
+        if stored is not None and self._scope.owns(stored) and stored.previous_spec and is_unfinished(stored):
+            # a release on trial leaves the way back as it is
+            needs += self.unmet_needs(stored.previous_spec)
+        return needs
 
     def unmet_needs(self, spec: OwnedSpec) -> list[Need]:
         """Return what the token lacks to have a spec. A kept volume is the service's own, whatever its name."""

@@ -23,9 +23,11 @@ class Sighting(Struct):
         server_version: the major version that has written those, if they say so.
         database_file: of a database without a server, such as SQLite.
         has_lasting_lock: a task has held one lock for several seconds.
+        is_unwritten: it is there, and has nothing in it.
     """
 
     server_directory: bytes = b""
     server_version: str = ""
     database_file: bytes = b""
     has_lasting_lock: bool = False
+    is_unwritten: bool = False

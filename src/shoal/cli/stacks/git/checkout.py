@@ -12,13 +12,13 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-import click
-
+from shoal.cli.effects import print_effects
 from shoal.cli.stacks.git.running import run_git
 from shoal.cli.stacks.git.work_trees import work_tree_of
 from shoal.cli.windows import local_path
 from shoal.compose.loading.project import Project
 from shoal.model.deployments import ProjectOrigin
+from shoal.model.stacks.effects import caution
 
 GIT_TIMEOUT_SECONDS = 30.0
 # by the top of the checkout; each would cost that time again for every mount
@@ -118,7 +118,7 @@ def ask_git(folder: Path, *words: str, ignores_line_ends: bool = False) -> str |
         except subprocess.TimeoutExpired:
             _unanswered_commands.add((tree.top, words[0]))
             warning = f"`git {words[0]}` gave no answer in {GIT_TIMEOUT_SECONDS:g} s, so a loss may go unnoticed"
-            click.echo(f"warning: {warning}", err=True)
+            print_effects([caution(warning)])
             return None
     except OSError:
         return None

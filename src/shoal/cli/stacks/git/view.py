@@ -18,9 +18,11 @@ from pathlib import Path
 import click
 
 from shoal.cli import windows
+from shoal.cli.effects import print_effects
 from shoal.cli.stacks.git.checkout import ask_git
 from shoal.cli.stacks.git.folders import git_folders
 from shoal.cli.stacks.git.work_trees import work_tree_of
+from shoal.model.stacks.effects import caution
 
 _LINK, _PROGRAM, _SUBMODULE = "120000", "100755", "160000"
 _MAX_LINK_BYTES, _MAX_LINKS = 4096, 40
@@ -153,4 +155,4 @@ def _warn_once(topic: str, text: str) -> None:
     warned = context.meta.setdefault("script_warnings", set()) if context is not None else set()
     if topic not in warned:
         warned.add(topic)
-        click.echo(f"warning: {text}", err=True)
+        print_effects([caution(text)])

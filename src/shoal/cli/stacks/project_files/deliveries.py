@@ -12,6 +12,7 @@ from pathlib import Path
 
 import click
 
+from shoal.cli.effects import print_effects
 from shoal.cli.stacks.check import missing_on_nodes
 from shoal.cli.stacks.project_files.read_only import EMPTY_FOLDER, deployed_secrets, seems_only_read
 from shoal.cli.stacks.project_files.uploads import deployed_files, shown
@@ -27,6 +28,7 @@ from shoal.errors import InvalidArgument
 from shoal.language.file_archive import PROJECT_FILE_LABEL, pack
 from shoal.language.host_paths import is_data_folder, is_within
 from shoal.lib.json_types import Json
+from shoal.model.stacks.effects import caution
 
 
 def decide_deliveries(
@@ -165,7 +167,7 @@ def _explain(path: str, name: str, source: Source, delivery: Delivery, stored: J
     """Say where a mount doesn't get what its flags suggest."""
     if delivery == FOUND_ON_NODE:
         remedy = "if it is only read, add :ro to send it"
-        click.echo(f"warning: {path} is taken from a node, and counts as data there; {remedy}", err=True)
+        print_effects([caution(f"{path} is taken from a node, and counts as data there; {remedy}")])
     elif delivery == STAYS_FOLDER and source.is_relative and not source.is_writable:
         limit = "backups leave out what is only read"
         remedy = f"`{KEY}: {{{shown(name)}: {COPY}}}` in the file mounts only your files instead"
@@ -173,4 +175,4 @@ def _explain(path: str, name: str, source: Source, delivery: Delivery, stored: J
     elif delivery.way is Way.COPY and not source.is_deployed_as_copy:
         for inner in stored.get("InnerFolders", ()):
             text = f"{shown(name)} is a copy of your files, without what the stack has written to {shown(inner)}"
-            click.echo(f"warning: {text}; mount that too if the service needs it", err=True)
+            print_effects([caution(f"{text}; mount that too if the service needs it")])

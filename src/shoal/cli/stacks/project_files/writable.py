@@ -31,7 +31,6 @@ from shoal.core.project_files.signatures import bucket_of, buckets_of, digest_of
 from shoal.language.host_paths import is_data_folder, is_within
 from shoal.model.base import replace
 from shoal.model.containers.project_files import NODE, PROJECT, MountAnswer, MountQuestion, SentFiles, Settlement
-from shoal.model.deployments import Remark
 from shoal.model.stacks.effects import Effect, Kind
 from shoal.model.status.finding import listed
 
@@ -59,8 +58,7 @@ class WritableMounts:
         self._project, self._stack, self._current = project, stack, current
         self.uploads: list[Upload] = []
         self.filled: list[str] = []
-        self.obstacles: list[Remark] = []
-        self.warnings: list[Remark] = []
+        self.effects: list[Effect] = []
         questions = [
             MountQuestion(source=source, name=name)
             for name, source in stack.relative_folders.items()
@@ -85,7 +83,7 @@ class WritableMounts:
         root, choices = Path(local_path(own)), _choices_within(self._stack.file_choices, own)
         deployed = [sent for sent in deployed_files(self._current, question.name) if not sent.is_mounted]
         withheld = withheld_files(self._project, self._stack, (SEND, PROJECT, NODE))
-        if root.exists() and any(answer.identity == _identity(root) for answer in answers):
+        if root.exists() and any(answer.identity == identity_of(root) for answer in answers):
             self._refuse_present(question, root, withheld, "a node mounts this very folder")
             if not deployed:
                 return
@@ -121,7 +119,7 @@ class WritableMounts:
                 f"{name} can't be kept out of {shown(question.name)}, since {reason}: mount a folder that lacks it, "
                 f"or add `{KEY}: {{{name}: {SEND}}}` to the file if the service may have it"
             )
-            self.obstacles.append(self._remark(question, text))
+            self._note(Kind.OBSTACLE, question, text)
 
     def _keep_deployed(self, question: MountQuestion, scan: Scan, deployed: list[SentFiles]) -> None:
         """A clone in which `./dist` was never built must not delete the site."""
@@ -129,26 +127,27 @@ class WritableMounts:
             self.uploads.append(Upload(scan, deployed[0], self._users(question)))
             self.contents[question.name] = MountContent(None)
             text = f"{shown(question.name)} is missing here, so its files stay as they were last deployed"
-            self.warnings.append(self._remark(question, text))
+            self._note(Kind.CAUTION, question, text)
 
     def _fill(self, question: MountQuestion, scan: Scan, answers: list[MountAnswer], deployed: list[SentFiles]) -> None:
         """Plan the upload for a filled mount, and note what is left out of it or conflicts with a node's files."""
         name = question.name
         if not scan.read():
             text = f"{shown(name)} can't be sent: {TOO_LARGE}; let git ignore its data, and use `shoal volume import`"
-            self.obstacles.append(self._remark(question, text))
+            self._note(Kind.OBSTACLE, question, text)
             return
         left_out = {path: why for path, why in scan.left_out.items() if winner_of(path, question.winners) != NODE}
         left_out = {path: why for path, why in left_out.items() if why not in (PRIVATE, OMITTED)}
         if left_out:
-            self.warnings.append(self._remark(question, _left_out_text(name, left_out, scan.repositories)))
+            self._note(Kind.CAUTION, question, _left_out_text(name, left_out, scan.repositories))
         if deployed:
             self._protect_repositories(question, scan, scan.repositories & left_out.keys())
         content = content_to_send(self._project, scan, question, deployed)
         files, scan.files = content.files, content.signatures
         if not scan.has_files and not deployed and not self._sends_folders(question, scan, files):
             return
-        self.warnings += [self._remark(question, text) for text in content.warnings]
+        for text in content.warnings:
+            self._note(Kind.CAUTION, question, text)
         # Other nodes may have a copy that a move has left behind. One without a ledger has yet to start a task.
         homes = self._current.nodes_of([service for service, _ in self._users(question)])
         is_news = all(sent.content != files.content for sent in deployed)
@@ -183,7 +182,7 @@ class WritableMounts:
             f"{name} on {listed(nodes)} has none of the files that were sent to it; to send them all again, {remedy}; "
             f"{NODE} instead of {PROJECT} ends this warning"
         )
-        self.warnings.append(self._remark(question, text))
+        self._note(Kind.CAUTION, question, text)
 
     def _conflicts(self, question: MountQuestion, scan: Scan, asked: list[MountAnswer]) -> list[str]:
         """Note and return the paths that both sides have changed. A node names only a few at a time."""
@@ -207,7 +206,7 @@ class WritableMounts:
             f"see the difference with `shoal cp {theirs} - | tar -xOf - | diff - {shlex.quote(names[0])}`; to keep one "
             f"side for good, add `{KEY}: {{{names[0]}: {PROJECT}}}` or `{{{names[0]}: {NODE}}}` to the file"
         )
-        self.conflicts.append(loss_of(what, remedy, kind=Kind.FILES_ARE_DELETED))
+        self.conflicts.append(loss_of(what, remedy, Kind.FILES_ARE_DELETED, names))
         return paths
 
     def _sends_folders(self, question: MountQuestion, scan: Scan, files: SentFiles) -> bool:
@@ -229,7 +228,7 @@ class WritableMounts:
                 f"{listed(paths, PATHS_NAMED)}; to send them, add `{KEY}: {{{name}: {SEND}}}` to the file; "
                 f"{NODE} instead of {SEND} ends this warning"
             )
-            self.warnings.append(self._remark(question, text))
+            self._note(Kind.CAUTION, question, text)
         return False
 
     def _protect_repositories(self, question: MountQuestion, scan: Scan, paths: set[str]) -> None:
@@ -247,7 +246,7 @@ class WritableMounts:
                     f"{name} is a git repository, which is no longer sent unasked, and its node would delete it; add "
                     f"`{KEY}: {{{name}: {SEND}}}` to the file, or {NODE} instead of {SEND} to leave it as it is there"
                 )
-                self.obstacles.append(self._remark(question, text))
+                self._note(Kind.OBSTACLE, question, text)
 
     def _compare(self, question: MountQuestion, scan: Scan) -> None:
         """Say that the project's files don't reach a folder which Shoal hasn't created."""
@@ -267,7 +266,7 @@ class WritableMounts:
             f"{what} on its node, to which Shoal doesn't write; to send your files, add `{KEY}: {{{name}: {SEND}}}` "
             f"to the file; if they are only for development, write {NODE} instead of {SEND}"
         )
-        self.warnings.append(self._remark(question, text))
+        self._note(Kind.CAUTION, question, text)
 
     def _differences(
         self, question: MountQuestion, files: Mapping[str, str], known: list[MountAnswer] | None
@@ -293,8 +292,9 @@ class WritableMounts:
         mounts = ((name, mount) for name, spec in self._stack.services.items() for mount in bind_mounts(spec))
         return [(name, mount["Target"]) for name, mount in mounts if mount["Source"] == question.source]
 
-    def _remark(self, question: MountQuestion, text: str) -> Remark:
-        return Remark(name=self._users(question)[0][0], text=text, topic="mount", detail=self._own_path(question.name))
+    def _note(self, kind: Kind, question: MountQuestion, text: str) -> None:
+        service, path = self._users(question)[0][0], self._own_path(question.name)
+        self.effects.append(Effect(kind=kind, text=text, name=service, topic="mount", detail=path))
 
 
 def _is_due(number: int, bucket: Mapping[str, str], known: list[MountAnswer] | None) -> bool:
@@ -310,7 +310,7 @@ def _is_due(number: int, bucket: Mapping[str, str], known: list[MountAnswer] | N
     return False
 
 
-def _identity(root: Path) -> str:
+def identity_of(root: Path) -> str:
     status = root.stat()
     return f"{status.st_dev}:{status.st_ino}:{status.st_ctime_ns}"
 
