@@ -6,7 +6,7 @@ in memory, that makes the difference between a pause of 1 ms and one as long as 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, ClassVar, Generic, TypeVar, dataclass_transform, get_args
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, dataclass_transform, get_args
 
 import msgspec
 
@@ -88,5 +88,9 @@ if TYPE_CHECKING:
     def replace(value: T, /, **changes: object) -> T:
         """Return a copy of `value` with some fields changed."""
 
+    def fields_of(value: Struct, /) -> dict[str, Any]:
+        """Return the fields of `value` by their names."""
+
 else:
+    fields_of = msgspec.structs.asdict
     replace = msgspec.structs.replace

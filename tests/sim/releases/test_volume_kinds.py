@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 from pathlib import Path
 
 import pytest
@@ -410,3 +411,37 @@ def test_a_dump_still_upgrades_a_database(swarm):
     assert "can't open" in swarm.shoal("service scale shop_db=1", fails=True)
     show(swarm, Sighting(server_directory=b".", server_version="17"))
     deploy(swarm, db=postgres("postgres:17"))
+
+
+@pytest.mark.parametrize("variable", ["POSTGRES_PASSWORD", "NOTE"])
+def test_a_new_password_for_a_database_with_files_is_harmful(swarm, variable):
+    def database(value, volume="data"):
+        settings = {"image": "postgres", "volumes": [f"{volume}:/data"]}
+        return worker(1, variables=[f"{variable}={value}", "POSTGRES_USER=shop"], **settings)
+
+    is_password = variable == "POSTGRES_PASSWORD"
+    deploy(swarm, db=database("first-value"))
+    show(swarm, Sighting(is_unwritten=True))
+    deploy(swarm, db=database("second-value"))
+    show(swarm, SERVER_FILES)
+    printed = deploy(swarm, fails=is_password, db=database("third-value"))
+    assert ("shoal exec -it shop_db psql -U shop" in printed) is is_password
+    assert "third-value" not in printed
+    deploy(swarm, " ".join(re.findall(r"--accept login-goes\S+\w", printed)), db=database("third-value"))
+
+
+def test_new_data_that_no_backup_can_save_is_harmful_once(swarm):
+    def deploy_media(release, flags="", fails=False, **labels):
+        options = {"type": "nfs", "o": "addr=10.0.0.9", "device": ":/media"}
+        services = {"web": worker(release, deploy={"labels": labels})}
+        project = {"name": "shop", "services": services, "volumes": {"data": {"driver_opts": options}}}
+        Path("compose.yaml").write_text(json.dumps(project))
+        return swarm.shoal(f"deploy --resolve-image never {flags}", fails=fails)
+
+    swarm.database(is_backed_up=True)
+    swarm.shoal("swarm update --backup-repository backups")
+    printed = deploy_media(1, fails=True)
+    assert "list /data in the label shoal.backup.skip" in printed
+    deploy_media(1, "--dry-run", **{"shoal.backup.skip": "/data"})
+    deploy_media(1, re.findall(r"--accept protection-ends\S+\w", printed)[0])
+    deploy_media(2)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from shoal.core.effects.addresses import address_effects, guard_effects, opened_databases
 from shoal.core.effects.by_hand import changed_settings, settings_of
+from shoal.core.effects.database_passwords import password_effects
 from shoal.core.effects.keys import digest_of
 from shoal.core.effects.ledger import ValueEvidence
 from shoal.core.effects.mounts import DataFacts, mount_effects
@@ -32,7 +33,8 @@ _NAMES_IN_FILES = {"Args": "command", "Command": "entrypoint", "EndpointSpec": "
 class Circumstances(NamedTuple):
     """What is known beside the two releases. `evidence`: about the command, and so about all its effects.
 
-    `without_failover`: by service of the wanted release, why standby copies can't fail it over.
+    `without_failover`: by service of the wanted release, why standby copies can't fail it over. `written`: the
+    volumes and folders that may have files of a task.
     """
 
     values: Mapping[ValueKey, ValueEvidence] = {}
@@ -42,6 +44,7 @@ class Circumstances(NamedTuple):
     without_failover: Mapping[str, str] = {}
     data: DataFacts = DataFacts()
     digest_key: str = ""
+    written: Collection[str] = ()
 
 
 def compare(live: Release, wanted: Release, known: Circumstances) -> list[Effect]:
@@ -55,6 +58,7 @@ def compare(live: Release, wanted: Release, known: Circumstances) -> list[Effect
         *name_effects(live, wanted, known.network_of),
         *guard_effects(live, wanted),
         *mount_effects(live, wanted, known.data),
+        *password_effects(live, wanted, known.written, known.digest_key),
         *(_effect_on_changes_by_hand(live.specs[name], each, known.digest_key) for name, each in lost.items()),
         *_failover_effects(live, wanted, known.without_failover),
     ]

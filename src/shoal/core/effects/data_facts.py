@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from shoal.core.data.backups.gaps import is_unsavable, item_text, with_backups
+from shoal.core.data.backups.subjects import saves_all_data
+from shoal.core.data.volumes.inventory import ANONYMOUS, Inventory
 from shoal.core.data.volumes.keeping import with_keeping
 from shoal.core.data.volumes.kinds import VolumeKinds, named_mounts
 from shoal.core.effects.mounts import DataFacts
@@ -14,6 +17,7 @@ from shoal.core.services.declarations import declaration_of
 from shoal.core.services.defaults import container_of
 from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.kinds import is_meant_to_end
+from shoal.core.settings.service import BACKUP_SKIP
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
@@ -49,6 +53,36 @@ def with_unwritten(view: SwarmView, effects: Iterable[Effect]) -> list[Effect]:
         else effect
         for effect in effects
     ]
+
+
+def written_sources(view: SwarmView) -> set[str]:
+    return {source for report in NODE_STAMPS.all(view).values() for source in report.stamps} - _unwritten(view)
+
+
+def unsavable_effects(before: SwarmView, after: SwarmView, live: Release, wanted: Release) -> Iterator[Effect]:
+    """Yield the data that a deployment adds, and that the swarm's backups can't save."""
+    if not saves_all_data(after):
+        return
+    new_names = _unreadable_names(after, wanted) - _unreadable_names(before, live)
+    # only then is it worth asking for the backups of all services
+    items = with_backups(after) if new_names else []
+    unsavable = {item.name: item for item in items if item.name in new_names and is_unsavable(after, item)}
+    for name, item in sorted(unsavable.items()):
+        yield Effect(
+            kind=Kind.PROTECTION_ENDS,
+            service=item.service.spec.name,
+            text=f"no backup can save {item_text(item)}",
+            loss=f"the backups of all its data: none can save {item_text(item)} ({item.gap})",
+            remedy=f"back it up by other means, and list {item.mount.target} in the label {BACKUP_SKIP}",
+            names=(name,),
+            topic="mount",
+        )
+
+
+def _unreadable_names(view: SwarmView, release: Release) -> set[str]:
+    inventory, services = Inventory(view), filter(None, map(view.service_named, release.specs))
+    entries = (entry for service in services for entry in inventory.of_service(service))
+    return {entry.name for entry in entries if not entry.is_readable and entry.kind != ANONYMOUS}
 
 
 def _unwritten(view: SwarmView) -> set[str]:

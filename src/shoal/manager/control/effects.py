@@ -8,7 +8,7 @@ from functools import partial
 from shoal.core.deployments import history
 from shoal.core.deployments.undoing import kind_that_holds_back
 from shoal.core.effects.comparison import Circumstances, compare
-from shoal.core.effects.data_facts import data_facts, with_unwritten
+from shoal.core.effects.data_facts import data_facts, unsavable_effects, with_unwritten, written_sources
 from shoal.core.effects.harm import level_of
 from shoal.core.effects.keys import salted
 from shoal.core.effects.ledger import (
@@ -57,8 +57,13 @@ def effects_of_deployment(
         without_failover=waiting,
         data=data_facts(before, after, live, wanted),
         digest_key=_ledger(before, stack).digest_key,
+        written=written_sources(before),
     )
-    return [*with_unwritten(before, compare(live, wanted, known)), *_effects_on_rollback(before, stack, live, wanted)]
+    return [
+        *with_unwritten(before, compare(live, wanted, known)),
+        *unsavable_effects(before, after, live, wanted),
+        *_effects_on_rollback(before, stack, live, wanted),
+    ]
 
 
 def _effects_on_rollback(view: View, stack: str, live: Release, wanted: Release) -> list[Effect]:
@@ -76,7 +81,9 @@ def effects_of_way_back(before: View, after: View, stack: str, *, is_of_hotfixes
     live, wanted = _stack_release(before, stack), _stack_release(after, stack)
     by_hand = {} if is_of_hotfixes else changed_by_hand(before, _updates(live, wanted))
     values = values_from_local_files(_ledger(before, stack), live)
-    known = Circumstances(values, by_hand, (Evidence.WAY_BACK,), partial(_network, after))
+    known = Circumstances(
+        values, by_hand, (Evidence.WAY_BACK,), partial(_network, after), written=written_sources(before)
+    )
     return with_unwritten(before, compare(live, wanted, known._replace(digest_key=_ledger(before, stack).digest_key)))
 
 
@@ -88,7 +95,13 @@ def losses_of_write(view: View, service: Service, changed: Service, evidence: tu
         for key, data in _replaced_data(view, service.spec)
         if wanted.values.get(key) == data
     }
-    known = Circumstances(earlier, evidence=evidence, network_of=partial(_network, view), digest_key=service.id)
+    known = Circumstances(
+        earlier,
+        evidence=evidence,
+        network_of=partial(_network, view),
+        digest_key=service.id,
+        written=written_sources(view),
+    )
     return [effect for effect in compare(live, wanted, known) if level_of(effect) != Level.LINE]
 
 

@@ -10,8 +10,6 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterator
 
-from msgspec.structs import asdict
-
 from shoal.core.data.backups.external import saved_times
 from shoal.core.data.backups.mount_labels import SkippedVolumes
 from shoal.core.data.backups.subject import Subject
@@ -25,12 +23,12 @@ from shoal.core.services.data_sources import (
     is_listed_in,
     is_part_of,
 )
-from shoal.core.settings.service import BACKUP_SKIP
+from shoal.core.settings.service import BACKUP_COMMAND, BACKUP_SKIP
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import NotFound
 from shoal.model.backups import BACKUPS
-from shoal.model.base import replace
+from shoal.model.base import fields_of, replace
 from shoal.model.findings import causes
 from shoal.model.status.finding import Finding
 from shoal.model.status.remedies import RemedyStep
@@ -79,7 +77,7 @@ def with_backups(view: SwarmView) -> list[DataItem]:
     found, external = {}, {service.id: until_ns for service, until_ns in saved_times(view)}
     for service in view.services():
         for entry in inventory.of_service(service):
-            item = DataItem(**asdict(entry), gap=_gap_without_backup(entry))
+            item = DataItem(**fields_of(entry), gap=_gap_without_backup(entry))
             if service.id in external:
                 until_ns = external[service.id]
                 accounted = replace(item, gap="" if until_ns else NOT_YET, saved_at_ns=until_ns)
@@ -96,7 +94,8 @@ def with_backups(view: SwarmView) -> list[DataItem]:
 
 def is_unsavable(view: SwarmView, item: DataItem) -> bool:
     """Whether the swarm promises to save all data, and can't save this."""
-    return item.is_data and item.gap in (NOT_PORTABLE, UNNAMED) and saves_all_data(view)
+    has_dump = BACKUP_COMMAND.is_set(item.service.spec.labels)
+    return item.is_data and not has_dump and item.gap in (NOT_PORTABLE, UNNAMED) and saves_all_data(view)
 
 
 def unprotected_findings(view: SwarmView) -> Iterator[Finding]:
