@@ -21,7 +21,7 @@ def pool(free_bytes: int, host_free_bytes: int, used_bytes: int = GIB, **more) -
 
 
 def stepped(found: PoolSpace) -> PoolSpace:
-    return found.grown_by(space.growth_bytes(found) or -space.shrinkage_bytes(found))
+    return found.grown_by(space.growth_bytes(found) or -space.shrinkage_bytes(found, found.unallocated_bytes))
 
 
 def settled(found: PoolSpace) -> PoolSpace:
@@ -65,6 +65,24 @@ def test_pools_that_share_a_disk_come_to_rest_without_filling_it(count, host_fre
             break
     assert before == [each.size_bytes for each in pools]
     assert host_free_bytes >= space.LAST_OF_HOST_BYTES
+
+
+@given(SIZES, SIZES, SIZES, SIZES)
+def test_no_chunk_is_moved_without_room_for_metadata(unallocated_bytes, gap_bytes, host_free_bytes, free_end_bytes):
+    before = pool(unallocated_bytes + gap_bytes, host_free_bytes)._replace(unallocated_bytes=unallocated_bytes)
+    removed_bytes = space.shrinkage_bytes(before, min(free_end_bytes, unallocated_bytes))
+    if removed_bytes > free_end_bytes:
+        after = before.grown_by(-removed_bytes)
+        left = after._replace(unallocated_bytes=after.unallocated_bytes - min(GIB, after.size_bytes // 10))
+        assert left.unallocated_bytes >= 192 * MIB
+        assert not space.growth_bytes(left)
+
+
+def test_a_large_upload_costs_no_small_snapshot():
+    small, large = (
+        PoolSnapshot(id="", stack="", at_ns=0, deployment=1, data_bytes=size) for size in (40 * MIB, 2 * GIB)
+    )
+    assert space.snapshots_to_give_up(pool(0, 1500 * MIB, burst_bytes=1800 * MIB), [small, large]) == [large]
 
 
 def test_only_tasks_get_a_third():

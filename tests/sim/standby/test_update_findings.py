@@ -1,5 +1,7 @@
 """An update goes on although its snapshot has failed, and `shoal status` says so until a later one succeeds."""
 
+import re
+
 from shoal.errors import Conflict
 from tests.sim.cluster.light.pool import Pool
 
@@ -22,3 +24,14 @@ def test_a_failed_snapshot_holds_up_no_update_and_is_reported(swarm, monkeypatch
     swarm.shoal("service update --env-add N=2 db")
     assert missed(swarm) == []
     assert swarm.shoal("volume backups data").count("before an update of db") == 1
+
+
+def test_a_service_that_another_client_adds_to_a_stack_has_a_snapshot_from_before_it(swarm):
+    in_stack = "--label com.docker.stack.namespace=shop"
+    swarm.shoal("swarm update --standby")
+    swarm.start("db", f"{in_stack} --mount src=data,dst=/data")
+    swarm.pass_seconds(30)
+    swarm.start("stranger", "")
+    swarm.start("migrate", in_stack)
+    swarm.shoal("service scale migrate=2")
+    assert re.findall(r"before an update of (\w+)", swarm.shoal("volume backups data")) == ["migrate"]

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import itertools
 import os
+import re
 import shutil
 import subprocess
 import threading
@@ -26,6 +27,7 @@ from shoal.engine.volumes.transfer.changes import flush
 from shoal.engine.volumes.transfer.rsync import Channel
 from shoal.errors import Conflict, ShoalError
 from shoal.lib.disk import syscalls
+from shoal.lib.disk.btrfs import device_of, end_of_chunks_bytes
 from shoal.lib.mounts import read_mountinfo
 from shoal.model.volumes.standby import PoolSnapshot
 from tests.system.standby.copies import needs_btrfs
@@ -157,6 +159,18 @@ def test_a_host_that_goes_on_writing_gets_nearly_all_that_is_free(disk: Disk) ->
         reserve(disk.root / f"layer{number}", wanted_bytes)
     assert pool.reserved_bytes < GIB
     (data / "more").write_bytes(bytes(10 * MIB))
+
+
+def test_the_end_of_the_chunks_is_what_btrfs_says(disk: Disk) -> None:
+    disk.make("45G")
+    pool = disk.new_pool()
+    data = pool.new_data()
+    pool.file.take_share()
+    reserve(data / "log", 3 * GIB)
+    flush(data)
+    tree = run("btrfs", "inspect-internal", "dump-tree", "-t", "dev", device_of(pool.places.mount))
+    extents = re.findall(r"DEV_EXTENT (\d+).*?length (\d+)", tree, re.DOTALL)
+    assert end_of_chunks_bytes(pool.places.mount) == max(int(start) + int(length) for start, length in extents)
 
 
 def test_a_burst_takes_the_hosts_reserve_until_shoal_needs_that(disk: Disk) -> None:

@@ -29,6 +29,7 @@ from shoal.engine.volumes.pool.snapshots import PoolSnapshots, stack_of
 from shoal.engine.volumes.transfer.changes import usage_of
 from shoal.engine.volumes.transfer.folders import HostFolders, copy_name
 from shoal.errors import Conflict, NotFound
+from shoal.lib.disk.btrfs import allocation_of
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import sync_directory
 from shoal.lib.locks import NamedLocks
@@ -131,7 +132,8 @@ class StandbyCopies:
         if sources:
             with self._using(snapshot):
                 await self._take(snapshot)
-                await in_own_thread(self._snapshots.keep, snapshot)
+                data_bytes = (await in_own_thread(allocation_of, self._places.mount)).data_bytes
+                await in_own_thread(self._snapshots.keep, replace(snapshot, data_bytes=data_bytes))
 
     async def clone(self, call: pool_calls.CloneSnapshot) -> None:
         snapshots = await in_own_thread(self.list)

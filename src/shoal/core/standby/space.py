@@ -29,6 +29,8 @@ LEEWAY_BYTES = 128 * _MIB
 MIN_STEP_BYTES = 16 * _MIB
 # Only space that belongs to no chunk yet can hold metadata. These are shares of the free space.
 LEAST_UNALLOCATED_SHARE, WANTED_UNALLOCATED_SHARE = 1 / 4, 1 / 3
+# btrfs makes a chunk of data a tenth of its size, up to this, and must then still be able to make some for metadata
+MAX_CHUNK_BYTES, CHUNKS_PER_POOL, METADATA_ROOM_BYTES = 1024 * _MIB, 10, 192 * _MIB
 # A burst is first seen when it has only begun, so it is expected to go on this many times as long.
 BURST_FACTOR = 8
 TIGHT_BYTES, SHORT_BYTES, LAST_BYTES = 1024 * _MIB, 768 * _MIB, 512 * _MIB
@@ -86,6 +88,9 @@ class PoolSpace(NamedTuple):
         """Whether a new one would outlast the next burst."""
         return not self.is_short and not self._replace(burst_bytes=self.peak_bytes).is_running_out
 
+    def with_burst_of_at_most(self, limit_bytes: int | None) -> PoolSpace:
+        return self if limit_bytes is None else self._replace(burst_bytes=min(self.burst_bytes, limit_bytes))
+
     def grown_by(self, added_bytes: int) -> PoolSpace:
         return self._replace(
             size_bytes=self.size_bytes + added_bytes,
@@ -139,9 +144,24 @@ def excess_bytes(space: PoolSpace) -> int:
     return _as_step(min(space.free_bytes - share.wanted_bytes, spare_bytes(space.size_bytes, space.free_bytes)))
 
 
-def shrinkage_bytes(space: PoolSpace) -> int:
-    """Return by how much a pool shrinks now. The rest of its excess lies between data, which must be packed first."""
-    return _as_step(min(excess_bytes(space), space.unallocated_bytes - _wanted_unallocated(share_of(space))))
+def shrinkage_bytes(space: PoolSpace, free_end_bytes: int) -> int:
+    """Return by how much a pool shrinks now. The rest of its excess lies between data, which must be packed first.
+
+    `free_end_bytes`: how much it can shrink without moving a chunk.
+    """
+    wanted_bytes = min(excess_bytes(space), space.unallocated_bytes - _wanted_unallocated(share_of(space)))
+    safe_bytes = max(free_end_bytes, space.unallocated_bytes - room_to_move_bytes(space))
+    return _as_step(min(wanted_bytes, safe_bytes))
+
+
+def room_to_move_bytes(space: PoolSpace) -> int:
+    """Return what must belong to no chunk while btrfs moves one.
+
+    If it lacks room for metadata then, as it may with many snapshots, the whole pool becomes read-only. And if the move
+    left too little, the pool would grow again at once.
+    """
+    chunk_bytes = min(MAX_CHUNK_BYTES, space.size_bytes // CHUNKS_PER_POOL)
+    return chunk_bytes + max(METADATA_ROOM_BYTES, int(share_of(space).least_bytes * LEAST_UNALLOCATED_SHARE))
 
 
 def _wanted_unallocated(share: Share) -> int:
@@ -180,7 +200,9 @@ def snapshots_to_give_up(space: PoolSpace, snapshots: Iterable[PoolSnapshot]) ->
     The copies of other nodes stay: one may be all that is left of a host.
     """
     own = [snapshot for snapshot in snapshots if not snapshot.origin_id]
-    if space.is_running_out:
-        return own
+    # a burst can't overwrite more of a snapshot than that has
+    costly = [each for each in own if space.with_burst_of_at_most(each.data_bytes).is_running_out]
+    if costly:
+        return costly
     before_updates = [snapshot for snapshot in own if snapshot.deployment]
     return before_updates[:1] if space.is_tight else []

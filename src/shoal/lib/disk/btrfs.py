@@ -24,6 +24,9 @@ _GET_SUBVOLUME_INFO, _INFO_BYTES, _NAME, _CHANGE_OFFSET = 0x81F8943C, 504, slice
 _CREATE_SNAPSHOT, _SNAPSHOT_ARGUMENTS, _READ_ONLY = 0x50009417, struct.Struct("=q8xQ32x4040s"), 2
 # BTRFS_IOC_SNAP_DESTROY (Linux 2.6.32), and its arguments
 _DELETE_SUBVOLUME, _NAME_ARGUMENTS = 0x5000940F, struct.Struct("=8x4088s")
+# BTRFS_IOC_TREE_SEARCH (Linux 2.6.34), its question, and the beginning of each answer that is an extent of a device
+_SEARCH, _QUESTION, _FOUND_EXTENT = 0xD0009411, struct.Struct("=7Q3I36x"), struct.Struct("=16xQ8x24xQ16x")
+_DEVICE_TREE, _ONLY_DEVICE, _EXTENT_TYPE, _ANY = 4, 1, 204, (1 << 64) - 1
 _ARGUMENT_BYTES = 4096
 # files that are on the disk, on their way there, and still only in memory
 _USES_OF_DATA = ("bytes_used", "bytes_reserved", "bytes_may_use")
@@ -49,6 +52,21 @@ def allocation_of(mount: Path) -> Allocation:
     unallocated_bytes = max(0, size_bytes - sum(chunk_bytes.values()))
     free_bytes = max(0, unallocated_bytes + chunk_bytes["data"] - data_bytes)
     return Allocation(size_bytes, data_bytes, free_bytes, min(unallocated_bytes, free_bytes))
+
+
+def end_of_chunks_bytes(mount: Path) -> int:
+    """Return where the last chunk ends. Down to that size, a filesystem shrinks without moving anything."""
+    end_bytes, most = 0, (_ARGUMENT_BYTES - _QUESTION.size) // _FOUND_EXTENT.size
+    while True:
+        ranges = (_ONLY_DEVICE, _ONLY_DEVICE, end_bytes, _ANY, 0, _ANY, _EXTENT_TYPE, _EXTENT_TYPE)
+        answer = ask(
+            mount, _SEARCH, bytearray(_QUESTION.pack(_DEVICE_TREE, *ranges, most).ljust(_ARGUMENT_BYTES, b"\0"))
+        )
+        *_, count = _QUESTION.unpack_from(answer)
+        if not count:
+            return end_bytes
+        last_at = _QUESTION.size + (count - 1) * _FOUND_EXTENT.size
+        end_bytes = sum(_FOUND_EXTENT.unpack_from(answer, last_at))
 
 
 def device_of(mount: Path) -> Path:

@@ -28,6 +28,7 @@ class PoolSnapshot(Struct):
         origin_id: the node that has sent it; empty on that node itself.
         deployment: the number of the deployment before which it was taken, or `NO_DEPLOYMENT` and the `service` that
             was updated; 0 if it is for a standby copy.
+        data_bytes: for one from before an update, what all files of the pool took then.
     """
 
     id: str
@@ -37,6 +38,7 @@ class PoolSnapshot(Struct):
     origin_id: str = ""
     deployment: int = 0
     service: str = ""
+    data_bytes: int | None = None
 
 
 class UpdateSnapshot(Struct):

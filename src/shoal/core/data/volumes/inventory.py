@@ -34,7 +34,7 @@ from shoal.model.base import Struct, replace
 from shoal.model.containers.spec import Mount
 from shoal.model.objects import Service, node_name
 from shoal.model.specs import ServiceSpec
-from shoal.model.volumes.standby import STANDBYS
+from shoal.model.volumes.standby import NODE_POOLS, STANDBYS
 
 VOLUME, FOLDER, ANONYMOUS, REMOTE = "volume", "folder", "anonymous", "remote"
 
@@ -114,7 +114,9 @@ class Inventory:
         as_mounted = (replace(each, spec=mounted_spec(self._view, each.spec)) for each in companions)
         if not any(self.homes.waits(each, entry.slot) for each in as_mounted):
             return OnLoss.STARTS_EMPTY
-        return OnLoss.FAILS_OVER if self.has_standby_copy(entry) else OnLoss.WAITS
+        pool = NODE_POOLS.get(self._view, entry.node_id)
+        is_sent_again = pool is not None and entry.name in pool.unchanged_files
+        return OnLoss.FAILS_OVER if is_sent_again or self.has_standby_copy(entry) else OnLoss.WAITS
 
     def has_standby_copy(self, entry: Entry) -> bool:
         copies = (each for each in STANDBYS.all(self._view).values() if each.node_id == entry.node_id)

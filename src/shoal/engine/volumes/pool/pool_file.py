@@ -23,6 +23,7 @@ from shoal.core.standby.space import (
     excess_bytes,
     growth_bytes,
     has_room,
+    room_to_move_bytes,
     shrinkage_bytes,
 )
 from shoal.engine.pool_places import LIVE, PoolPlaces
@@ -32,7 +33,7 @@ from shoal.engine.volumes.transfer.programs import require
 from shoal.errors import Conflict
 from shoal.language.texts import size_text
 from shoal.lib.disk import syscalls
-from shoal.lib.disk.btrfs import allocation_of, device_of
+from shoal.lib.disk.btrfs import allocation_of, device_of, end_of_chunks_bytes
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import sync_directory
 from shoal.lib.mounts import filesystem_of, read_mountinfo
@@ -232,7 +233,8 @@ class PoolFile:
         """Take one step towards returning the pool's excess to the host. Return False if none could be taken."""
         with self._shared.changing:
             space = self.space()
-            if removed_bytes := min(shrinkage_bytes(space), MAX_SHRINKAGE_BYTES):
+            free_end_bytes = space.size_bytes - end_of_chunks_bytes(self._places.mount)
+            if removed_bytes := min(shrinkage_bytes(space, free_end_bytes), MAX_SHRINKAGE_BYTES):
                 self._shrink_to(space.size_bytes - removed_bytes)
                 return True
             return not excess_bytes(space) or self._pack(space)
@@ -259,6 +261,10 @@ class PoolFile:
     def _pack(self, before: PoolSpace) -> bool:
         """Move the data of a chunk into the gaps of others; return whether that has freed any."""
         for percent in PACKED_PERCENTS:
+            space = self.space()
+            # an empty chunk is only dropped
+            if percent and space.unallocated_bytes < room_to_move_bytes(space):
+                return False
             limit = ",limit=1" if percent else ""
             run("btrfs", "balance", "start", f"-dusage={percent}{limit}", self._places.mount)
             if self.space().unallocated_bytes >= before.unallocated_bytes + MIN_STEP_BYTES:

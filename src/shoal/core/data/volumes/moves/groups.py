@@ -104,9 +104,10 @@ def direct_users(view: SwarmView, volumes: Iterable[str], node_id: str) -> list[
 def tasks_of_move(view: SwarmView, move: Move) -> list[Task]:
     """Return the tasks on its source that a move has to stop."""
     tasks = tasks_using(view, move.volumes, move.source_id)
-    if not move.is_failover:
-        return tasks
     direct = direct_users(view, move.volumes, move.source_id)
+    if not move.is_failover:
+        # a global service that only reads a folder above, such as a backup tool, stays on its node and keeps running
+        return [task for task in tasks if task in direct or has_slots(view.revision_of(task).spec)]
     return [task for task in tasks if task in direct or (view.revision_of(task).spec.name, task.slot) in move.slots]
 
 

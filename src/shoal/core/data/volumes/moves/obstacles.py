@@ -61,8 +61,7 @@ def placement_obstacle(
     view: SwarmView, group: Group, source_id: str, target: Node, now_ns: int, *, is_restore: bool = False
 ) -> str:
     """Return why the slots of a group couldn't run on another node."""
-    find_tasks = tasks_using if group.readers_above is None else direct_users
-    for task in find_tasks(view, group.volumes, source_id):
+    for task in direct_users(view, group.volumes, source_id):
         spec = view.revision_of(task).spec
         if not has_slots(spec):
             return f"the global service {spec.name} uses the volume on its node: remove that service or its mount"

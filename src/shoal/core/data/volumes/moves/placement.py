@@ -25,6 +25,7 @@ from shoal.core.services.data_sources import (
     mounted_volumes,
     overlap,
     sources_of,
+    uses_directly,
 )
 from shoal.core.services.defaults import is_replicated
 from shoal.core.settings.service import HOME, ON_DRAIN, ONE_OFF
@@ -68,7 +69,9 @@ def restore_under_way(view: SwarmView, moves: Iterable[Move], task: Task) -> Wai
     """Return the wait of a global service's task while its node's data is being replaced."""
     for move in moves:
         is_replaced = move.is_restore and move.holds_tasks and move.target_id == task.node_id
-        if is_replaced and overlap(data_of_task(view, task), move.volumes):
+        if is_replaced and uses_directly(
+            data_of_task(view, task), data_of_task(view, task, written=True), move.volumes
+        ):
             return new_wait(WaitKind.RESTORE, move.volumes[0], node=node_name(view.node(task.node_id), task.node_id))
     return None
 
