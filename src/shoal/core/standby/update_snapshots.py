@@ -52,23 +52,17 @@ def due_snapshots(view: SwarmView, service: Service, now_ns: int) -> dict[str, U
     if any(task.spec_version == service.spec_version for task in tasks):
         return {}
     deployment = _deployment_of(view, revision)
-    if not deployment and not _is_updated(view, service, tasks) and not _joins_pooled_stack(view, service):
+    if not deployment and not _is_updated(view, service, tasks):
         return {}
     due = UpdateSnapshot(version=revision.meta.created_version, deployment=deployment, service=service.spec.name)
     return {stack: due for stack in _stacks_within_reach(view, service) if _is_due(view, stack, due)}
 
 
 def _is_updated(view: SwarmView, service: Service, tasks: Sequence[Task]) -> bool:
-    """A service that is only created or scaled is not. One that was scaled to zero may have changed meanwhile."""
+    """Scaling is no update, but a service at zero may have changed. A stack's new service may be a migration."""
     if not tasks:
-        return service.previous_spec_version > 0
+        return service.previous_spec_version > 0 or bool(stack_label(service.spec))
     return is_dirty(max(tasks, key=age_key), service, view.revision_of, None)
-
-
-def _joins_pooled_stack(view: SwarmView, service: Service) -> bool:
-    """Whether a new service, such as a migration that Docker's client adds, can reach data that a pool has reported."""
-    stack, is_new = stack_label(service.spec), not view.tasks_of_service(service.id)
-    return is_new and bool(stack) and any(stack in pool.stacks.values() for pool in NODE_POOLS.all(view).values())
 
 
 def _deployment_of(view: SwarmView, revision: Revision) -> int:
