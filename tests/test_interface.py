@@ -20,6 +20,9 @@ UNUSED_BY_PREDECESSOR = {
     "field CertificateCall feature_level",
     "field JoinGroupCall feature_level",
     "field PreviewRequest Stack",
+    # it reads an `Effect` in that place, which has the same fields but `Kind` and `IsAdvice`; both have defaults
+    "record Remark",
+    *(f"field Remark {name}" for name in ("Detail", "IsAdvice", "Kind", "Name", "Text", "Topic")),
     "field type=cluster founding_level",
     "field type=open-session accepts_any_label",
     "field type=open-session can_omit_heartbeats",

@@ -149,12 +149,12 @@ def _thinned_folder_losses(
         if lost_count > 0 and not (is_explained or is_generated or entry_for(folder, lacking)):
             files = f"at least {lost_count} of the files in {listed_paths([folder])}"
             what = f"{files}, which {deployer_of(comparison.live)} has deployed from outside git"
-            yield loss_of(what, "get a copy, or build it")
+            yield loss_of(what, "get a copy, or build it", names=[folder])
 
 
 def missing_mount_loss(name: str, live: LiveRelease) -> Effect:
     what = f"the files of {listed_paths([name])}, which is missing here"
-    return loss_of(what, f"build it, or get it from {deployer_of(live)}")
+    return loss_of(what, f"build it, or get it from {deployer_of(live)}", names=[name])
 
 
 def _may_commit_have_removed(here: LocalFiles, comparison: Comparison) -> bool:

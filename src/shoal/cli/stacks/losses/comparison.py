@@ -57,7 +57,7 @@ from shoal.core.losses.hotfixes import shared_commit_to_store
 from shoal.core.losses.listings import FileChanges, file_changes, project_path
 from shoal.core.losses.moved_mounts import files_before_move
 from shoal.core.losses.storing import is_worth_recording, within_limits
-from shoal.core.losses.variables import dropped_by_job, lacking_variables, variable_losses
+from shoal.core.losses.variables import LocalVariables, dropped_by_job, lacking_variables, variable_losses
 from shoal.language.file_archive import PROJECT_FILE_LABEL
 from shoal.lib.user_text import lenient_text
 from shoal.model.containers.project_files import sent_files
@@ -112,12 +112,7 @@ class ReleaseComparison:
         self._env_files = tuple(map(self._name_of, named_files))
         self._profiles = tuple(selection.profiles or _split(project.variables.get("COMPOSE_PROFILES", "")))
         self._read_files = [self._name_of(path) for path in project.files if path != "-"]
-        has_env_file = bool(self._env_files) or ".env" in self._read_files
-        is_own = self._relation.is_own and has_env_file
-        own = {*(self._deployed.variables_from_files if is_own else ()), *meant_without_value(project)}
-        if self._relation.is_same_sender and self._relation.sender == CI_SENDER:
-            own |= dropped_by_job(live, variables)
-        self._variables = variables._replace(own=own)
+        self._variables = variables._replace(own=self._own_variables(variables))
         self._replaced_files = set(map(self._name_of, project.replaced_files))
         # from here on, the live release's files have the names that they have in this checkout
         self.live = inputs.with_renamed_files(live, self._new_names())
@@ -210,6 +205,16 @@ class ReleaseComparison:
         found += self._file_losses()
         found += commit_losses(live, self._history, is_job=self._relation.sender == CI_SENDER)
         return found
+
+    def _own_variables(self, variables: LocalVariables) -> set[str]:
+        """Return those that this sender may leave without a value."""
+        has_env_file = bool(self._env_files) or ".env" in self._read_files
+        own = set(meant_without_value(self._project))
+        if self._relation.is_own and has_env_file:
+            own.update(self._deployed.variables_from_files)
+        if self._relation.is_same_sender and self._relation.sender == CI_SENDER:
+            own |= dropped_by_job(self.live, variables)
+        return own
 
     def _lacking_variables(self) -> set[str]:
         return lacking_variables(self.live, self._variables, reads_committed_files=not self._lacks_committed_settings())
