@@ -273,7 +273,7 @@ def test_going_back_is_harmful_only_where_an_undo_would_not(swarm, sighting, is_
     show(swarm, sighting)
     for release in (1, 2):
         deploy(swarm, web=built(web(release), release))
-    assert ("production" in swarm.shoal("rollback --dry-run", fails=None)) is is_harmful
+    assert ("--accept " in swarm.shoal("rollback --dry-run", fails=None)) is is_harmful
 
 
 def test_a_rollback_that_leaves_a_server_out_is_not_called_undone(swarm):
@@ -312,7 +312,8 @@ def test_data_that_only_the_swarm_has_backed_up_needs_no_person_once_its_stack_i
 
 def test_removing_one_of_several_users_loses_nothing(swarm):
     deploy(swarm, web=web(1), worker=worker(1))
-    assert "loses" not in deploy(swarm, "--dry-run --prune", web=web(1))
+    swarm.places("shop_web")[0].volumes.rows["shop_data"] = [1]
+    assert "lose" not in deploy(swarm, "--dry-run --prune", web=web(1))
     successor = worker(1, volumes=["/srv/new:/data"])
     assert "would lose" in deploy(swarm, "--dry-run --prune", web=web(1), jobs=successor, fails=None)
 

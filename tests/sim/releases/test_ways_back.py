@@ -141,14 +141,14 @@ def test_the_rollback_of_one_service_says_what_it_mixes_and_a_deployment_mends_t
     said = swarm.shoal("service update --no-resolve-image --env-add HOTFIX=1 shop_worker")
     assert "this update gives it the current data of secret shop_key" in said
     history.number -= 1
-    deploy_edited(history, lambda services: services.pop("worker"))
+    deploy_edited(history, lambda services: services.pop("worker"), "--prune=false")
     assert files_of_web(history) == ["files 2"]
 
 
 @pytest.mark.parametrize("flags", ["", "--prune --accept-losses"])
 def test_a_service_that_a_deployment_has_left_out_has_no_say_in_its_folder(begin, swarm, flags):
     history = begin(folder_users=("web", "worker"))
-    deploy_edited(history, lambda services: services.pop("worker") and services.pop("proxy"))
+    deploy_edited(history, lambda services: services.pop("worker") and services.pop("proxy"), "--prune=false")
     if flags:
         deploy_edited(history, lambda services: services.pop("worker") and services.pop("proxy"), flags)
     else:
@@ -186,7 +186,7 @@ def test_a_migration_runs_again_after_its_release_or_its_volume_has_gone_back(be
     history = begin()
     history.release()
     swarm.shoal("rollback --accept-losses")
-    assert "again: its release had been taken back" in swarm.shoal("deploy")
+    assert "again: its release had been taken back" in swarm.shoal("deploy --accept-losses")
     swarm.shoal("service update --mount-add type=volume,source=shop_other,target=/data shop_db")
     history.volume = "other"
     history.deploy()
