@@ -139,7 +139,7 @@ def test_a_service_that_is_left_alone_keeps_its_guard(team):
     worker = WORKER | {"volumes": ["./jobs:/jobs:ro"]}
     commit(ann, {"compose.yaml": compose(worker=worker), "jobs/run": "", "jobs/local.php": ""})
     team.deploy(ann)
-    team.deploy(bob, "--accept-losses")
+    team.deploy(bob, "--accept-losses --prune=false")
     git(bob, "pull", "-q")
     assert "./jobs/local.php" in team.deploy(bob, fails=True)
 
