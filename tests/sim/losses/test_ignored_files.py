@@ -27,7 +27,7 @@ def test_a_laptop_and_a_job_mount_the_same_project(team):
     ann = team.begin(RULES | mounting(".:/www:ro"))
     write(ann, LITTER)
     output = team.deploy(ann)
-    assert (is_quiet(output), "what git ignores, such as ./db.sqlite3\n" in output) == (True, True)
+    assert (is_quiet(output), "what git ignores, such as ./db.sqlite3.\n" in output) == (True, True)
     assert team.files().keys() == {".gitignore", "compose.yaml", "site/index.html"}
     team.swarm.journal.clear()
     team.deploy(team.clone("job", "--depth=1"))

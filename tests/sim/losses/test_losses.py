@@ -27,7 +27,7 @@ def test_all_losses_are_one_list_and_one_flag_accepts_them_once(team):
     team.deploy(ann)
     team.run(ann, "service update -q --no-resolve-image --env-add NOTE=1 shop_web")
     refusal = team.deploy(bob, fails=True).partition("nothing was deployed:")[2]
-    assert all(word in refusal for word in ("./site/local.php", "KEY", "charging", "NOTE", "ann@", "--accept-"))
+    assert all(word in refusal for word in ("./site/local.php", "KEY", "charging", "NOTE", "ann@", "--accept "))
     stored = msgspec.json.encode([each.sources for each in DEPLOYMENTS.all(team.swarm.store.view).values()])
     assert "hunter2" not in refusal + stored.decode()
     assert team.deploy(bob, "--accept-losses").count("warning: production loses") == 4
