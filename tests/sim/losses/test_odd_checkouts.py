@@ -92,7 +92,9 @@ def test_the_list_fits_a_terminal(team, monkeypatch):
     bob = team.clone("bob")
     commit(ann, {"site/local\x1b[2J": "", "site/new": ""}, "Stop charging \x1b[31mtwice")
     team.deploy(ann)
-    monkeypatch.setattr("shoal.cli.deployments.effects.output.terminal_width", lambda: 80)
-    lines = team.deploy(bob, fails=True).partition("nothing was deployed:")[2].splitlines()
+    monkeypatch.setattr("shoal.cli.effects.terminal_width", lambda: 80)
+    # the flags stay on one line, so that they can be copied
+    *lines, flags = team.deploy(bob, fails=True).partition("nothing was deployed:")[2].splitlines()
+    assert flags.isprintable()
     assert "  -> get a copy, or build it" in lines
     assert all(len(line) < 80 and line.isprintable() for line in lines)

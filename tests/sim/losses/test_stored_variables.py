@@ -54,7 +54,7 @@ def test_the_shell_and_named_files_win(team, ann, monkeypatch):
     assert "overrides KEY" in team.deploy(ann, "--env-file other.env")
     assert (team.variables()["SEEN"], team.variables()["MAIL"]) == ("file", "mail.example")
     monkeypatch.setenv("KEY", "shell")
-    team.deploy(ann, "--env-file other.env")
+    team.deploy(ann, "--env-file other.env --accept-losses")
     assert team.variables()["SEEN"] == "shell"
 
 
