@@ -155,7 +155,7 @@ SCENARIOS = {
     "an image from an outdated .env": Scenario(_image_chosen_by_ann, "db", HARMFUL, HARMFUL),
     "a lost mount": Scenario(lambda shop: shop.edit("db", volumes=[]), "/rows", HARMFUL),
     "a moved mount": Scenario(lambda shop: shop.edit("db", volumes=["data:/row"]), "/rows", HARMFUL, HARMFUL),
-    "another volume": Scenario(lambda shop: shop.edit("db", volumes=["other:/rows"]), "/rows", HARMFUL),
+    "another volume": Scenario(lambda shop: shop.edit("db", volumes=["other:/rows"]), "/rows", HARMFUL, HARMFUL),
     "a downgraded database": Scenario(_database_upgraded_by_ann, "db", HARMFUL, HARMFUL),
     "a scaling by hand": Scenario(lambda shop: shop.update_by_hand("--replicas 2"), "by hand", PLAIN),
     "a missing .env": Scenario(lambda shop: _written(shop.bob, {".env": None}), "MAIL", HARMFUL),

@@ -39,6 +39,6 @@ def test_a_change_is_told_in_the_same_way_by_all_commands(team, name, first, sec
         assert "nothing was rolled back" in shop.run(clone, "rollback", fails=True)
         shop.run(clone, "rollback --accept-losses")
     else:
-        lines = warnings_in(shop.run(clone, "rollback")).splitlines()
-        assert [line for line in lines if "returns to volume" not in line] == []
+        printed = shop.run(clone, "rollback")
+        assert "production" not in printed
     shop.deploy(clone, second, fails=None)

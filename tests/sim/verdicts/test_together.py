@@ -21,7 +21,7 @@ def on(host):
 
 
 def published(release, flaw="", **settings):
-    return service(release, flaw, ["PORT=80", "LISTENS_IN=0.1"], ports=["8080:80"], **settings)
+    return service(release, flaw, ["PORT=80", "LISTENS_IN=0.1"], ports=["0.0.0.0:8080:80"], **settings)
 
 
 def end_task(swarm, name, code=1):

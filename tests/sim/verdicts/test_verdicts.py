@@ -280,7 +280,7 @@ def test_a_renamed_site_takes_over_once_it_works(swarm, flaw):
     assert [each["Spec"]["Name"] for each in swarm.get("/services")] == ["shop_web" if flaw else "shop_app"]
 
 
-@pytest.mark.parametrize("shared", [DATA, {"ports": ["8080:80"]}])
+@pytest.mark.parametrize("shared", [DATA, {"ports": ["0.0.0.0:8080:80"]}])
 def test_a_renamed_site_that_must_go_first_says_so(swarm, shared):
     deploy(swarm, web=site(1, **shared))
     assert "shop_web is removed first" in deploy(swarm, "--prune", app=site(2, "crash:1", **shared), fails=True)
@@ -290,7 +290,9 @@ def test_a_renamed_site_that_must_go_first_says_so(swarm, shared):
 def test_a_handover_that_was_given_up_is_named(swarm):
     deploy(swarm, web=site(1))
     deploy(swarm, "--prune --timeout 1s", app=site(2), fails=True)
-    assert "is already a route of service shop_web" in deploy(swarm, "--take-over", app=site(2), fails=True)
+    printed = deploy(swarm, "--take-over --prune=false", app=site(2), fails=True)
+    assert "is already a route of service shop_web" in printed
+    assert "Removing service shop_web" in deploy(swarm, "--take-over", app=site(2))
 
 
 def test_a_rollback_begins_with_a_hotfix(swarm):
