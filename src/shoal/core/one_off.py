@@ -15,7 +15,6 @@ from shoal.core.data.volumes.first_decision import labelled_home
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.kinds import VolumeKinds
 from shoal.core.data.volumes.moves.groups import holders
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.images.pins import images_that_ran, with_pins
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
@@ -29,6 +28,7 @@ from shoal.core.services.data_sources import (
 )
 from shoal.core.services.kinds import kind_of
 from shoal.core.services.shared_storage import is_shared_volume
+from shoal.core.services.stack import stack_label
 from shoal.core.services.stateful import is_sole_writer_elsewhere
 from shoal.core.settings import service as settings
 from shoal.core.tasks.reachability import is_down

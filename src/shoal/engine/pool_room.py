@@ -6,7 +6,7 @@ import contextlib
 import shutil
 from pathlib import Path
 
-from shoal.core.standby.space import spare_bytes
+from shoal.core.data.standby.space import spare_bytes
 from shoal.engine.pool_places import PoolPlaces
 from shoal.lib.mounts import mount_roots, read_mountinfo
 

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
-from shoal.core.standby.copies import choose_standby, possible_keys, services_of_copy, sources_to_copy, wanted_standby
-from shoal.core.standby.failover import Failover, plan_failovers
-from shoal.core.standby.findings import standby_findings
-from shoal.core.standby.pooling import yet_to_enter_pool
+from shoal.core.data.standby.copies import (
+    choose_standby,
+    possible_keys,
+    services_of_copy,
+    sources_to_copy,
+    wanted_standby,
+)
+from shoal.core.data.standby.failover import Failover, plan_failovers
+from shoal.core.data.standby.findings import standby_findings
+from shoal.core.data.standby.pooling import yet_to_enter_pool
 from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.objects import ManagerStatus

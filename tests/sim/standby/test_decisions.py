@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.data.standby.copies import needless_snapshots, sources_to_copy
+from shoal.core.data.standby.leases import awaits_failover, is_failing_over, is_recent
+from shoal.core.data.standby.pooling import due_moves, is_pooled, moves_within_node
 from shoal.core.data.volumes.moves.requests import plan_new_move
-from shoal.core.standby.copies import needless_snapshots, sources_to_copy
-from shoal.core.standby.leases import awaits_failover, is_failing_over, is_recent
-from shoal.core.standby.pooling import due_moves, is_pooled, moves_within_node
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Remove
 from shoal.model.specs import Placement

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shoal.core.standby.findings import protection_of
+from shoal.core.data.standby.findings import protection_of
 from shoal.lib.units import SECOND_NS
 from shoal.model.specs import Placement
 from shoal.model.states import NodeCause, NodeState

@@ -6,13 +6,13 @@ import pytest
 
 from shoal.core.data.backups.gaps import OPTED_OUT, unprotected_findings, with_backups
 from shoal.core.data.backups.subjects import subjects
+from shoal.core.data.standby.findings import standby_findings
+from shoal.core.data.standby.pooling import is_pooled, pool_of
 from shoal.core.data.volumes.inventory import Inventory, OnLoss, Place
 from shoal.core.data.volumes.moves.groups import group_of
 from shoal.core.data.volumes.moves.obstacles import placement_obstacle
 from shoal.core.data.volumes.only_copies import only_copies
 from shoal.core.services.data_sources import is_part_of
-from shoal.core.standby.findings import standby_findings
-from shoal.core.standby.pooling import is_pooled, pool_of
 from shoal.model.base import replace
 from shoal.model.containers.spec import BindOptions, Driver, Mount, VolumeOptions
 from shoal.model.volumes.records import NODE_STAMPS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.standby.last_copies import (
+from shoal.core.data.standby.last_copies import (
     awaited_copies,
     check_restore_of_newest_backup,
     check_turning_off,

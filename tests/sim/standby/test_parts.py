@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.data.standby.copies import sources_to_copy
+from shoal.core.data.standby.findings import protection_of, standby_findings
 from shoal.core.data.volumes.folders import Folders, PathSurvey, ServiceFolders
 from shoal.core.data.volumes.moves.requests import plan_new_move
 from shoal.core.placement.nodes import survey
-from shoal.core.standby.copies import sources_to_copy
-from shoal.core.standby.findings import protection_of, standby_findings
 from shoal.model.actions import Remove
 from shoal.model.specs import Placement, ServiceSpec
 from shoal.model.states import NodeState

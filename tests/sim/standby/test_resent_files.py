@@ -5,11 +5,11 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from shoal.core.data.standby.failover import data_without_copy
+from shoal.core.data.standby.findings import protection_of
+from shoal.core.data.standby.pooling import pool_of, yet_to_enter_pool
+from shoal.core.data.standby.waiting_services import waiting_services
 from shoal.core.data.volumes.moves.requests import plan_new_move
-from shoal.core.standby.failover import data_without_copy
-from shoal.core.standby.findings import protection_of
-from shoal.core.standby.pooling import pool_of, yet_to_enter_pool
-from shoal.core.standby.waiting_services import waiting_services
 from shoal.model.base import replace
 from shoal.model.containers.project_files import LABEL_PREFIX, SentFiles
 from shoal.model.specs import Placement, ServiceSpec

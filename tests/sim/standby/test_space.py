@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from shoal.core.standby import space
-from shoal.core.standby.space import Content, PoolSpace
+from shoal.core.data.standby import space
+from shoal.core.data.standby.space import Content, PoolSpace
 from shoal.model.volumes.standby import PoolSnapshot
 from tests.sim.standby.swarm import StandbySwarm
 from tests.unit.volumes.swarm import spec_of

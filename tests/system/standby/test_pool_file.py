@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.core.standby.space import LAST_OF_HOST_BYTES, MIN_POOL_BYTES, excess_bytes, growth_bytes
+from shoal.core.data.standby.space import LAST_OF_HOST_BYTES, MIN_POOL_BYTES, excess_bytes, growth_bytes
 from shoal.engine.images.task_images import disk_use_of
 from shoal.engine.pool_places import PoolPlaces
 from shoal.engine.volumes.pool import pool_file

@@ -19,8 +19,8 @@ from shoal.agent.standby.pooling import Pooling
 from shoal.agent.volumes.pieces import Receive, carry
 from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.users import running_writers
+from shoal.core.data.standby.copies import needless_snapshots
 from shoal.core.services.data_sources import is_folder
-from shoal.core.standby.copies import needless_snapshots
 from shoal.engine.engine import RuncEngine
 from shoal.engine.project_files.carried_ledgers import LEDGERS
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE

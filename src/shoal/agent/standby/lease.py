@@ -1,4 +1,4 @@
-"""This node's lease on its pool (rules: core/standby/leases.py)."""
+"""This node's lease on its pool (rules: core/data/standby/leases.py)."""
 
 from __future__ import annotations
 

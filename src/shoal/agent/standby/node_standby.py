@@ -16,9 +16,9 @@ from shoal.agent.standby.lease import AskForPromise, NodeLease
 from shoal.agent.standby.pooling import Pooling, new_sources
 from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.staging import StagedCopies
-from shoal.core.data.volumes.sharing import stack_label
-from shoal.core.standby.pooling import is_pooled
-from shoal.core.standby.space import growth_bytes, room_to_leave_bytes
+from shoal.core.data.standby.pooling import is_pooled
+from shoal.core.data.standby.space import growth_bytes, room_to_leave_bytes
+from shoal.core.services.stack import stack_label
 from shoal.engine.engine import RuncEngine
 from shoal.engine.pool_places import LIVE
 from shoal.engine.volumes.pool.pool_file import PoolFile, run

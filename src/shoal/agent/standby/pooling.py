@@ -20,10 +20,10 @@ from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.staging import StagedCopies
 from shoal.agent.volumes.users import plain_volume, refuse_standalone_users, users
 from shoal.core.containers.volume import is_anonymous
+from shoal.core.data.standby.pooling import is_pooled, pooled_sources
 from shoal.core.services.data_sources import has_one_slot, is_folder, is_part_of, is_replaceable, is_shared_filesystem
 from shoal.core.services.defaults import is_replicated
 from shoal.core.settings.service import ONE_OFF
-from shoal.core.standby.pooling import is_pooled, pooled_sources
 from shoal.engine.engine import RuncEngine
 from shoal.engine.pool_places import LIVE, UNFINISHED
 from shoal.engine.volumes.local_volumes import DATA, exchange

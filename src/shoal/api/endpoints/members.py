@@ -9,12 +9,12 @@ from shoal.api.responses import empty_response, json_response
 from shoal.api.routing import Route, Scope
 from shoal.api.views.task import shown_texts
 from shoal.core.cluster.restarts import plan_grant
+from shoal.core.data.standby.findings import Protection, protection_of
 from shoal.core.floating_address.job import holder_of
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_majority, has_members, ready_members, reason_to_keep_any
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.settings.service import PRIMARY
-from shoal.core.standby.findings import Protection, protection_of
 from shoal.core.status.host_failures import host_failures
 from shoal.core.status.planned import is_maintained
 from shoal.lib.json_types import Json

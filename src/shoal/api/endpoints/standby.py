@@ -7,9 +7,9 @@ from aiohttp import web
 from shoal.api.requests import actor_of, flag, read_view, require_manager
 from shoal.api.responses import json_response
 from shoal.api.routing import Route, Scope
-from shoal.core.standby.failover import data_without_copy, loss_of, parts_of
-from shoal.core.standby.last_copies import check_turning_off
-from shoal.core.standby.pooling import is_standby_on, moves_within_node
+from shoal.core.data.standby.failover import data_without_copy, loss_of, parts_of
+from shoal.core.data.standby.last_copies import check_turning_off
+from shoal.core.data.standby.pooling import is_standby_on, moves_within_node
 from shoal.lib.json_types import Json
 from shoal.lib.supervise import gather
 from shoal.lib.units import format_time

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.history import change_from, last_deployment, with_specs
 from shoal.core.deployments.safe_updates import has_always_started_first, is_always_guarded
 from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.services.declarations import new_declaration
 from shoal.core.services.kinds import as_observed, with_kind
-from shoal.core.services.stack import follows_compose
+from shoal.core.services.stack import follows_compose, stack_label
 from shoal.core.tasks.listening import target_ports
 from shoal.core.view import SwarmView
 from shoal.model.actions import Replace

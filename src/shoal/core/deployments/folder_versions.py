@@ -15,11 +15,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from shoal.core.allocate.attachments import is_attachment
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.history import heads_of, last_deployment, services_of
 from shoal.core.orchestrate.phase import is_rollback
 from shoal.core.orchestrate.trial import has_started
 from shoal.core.services.data_sources import overlap
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.history import last_deployment, services_of
 from shoal.core.deployments.phases import RUNNING
 from shoal.core.orchestrate.comparison import is_same_but_restarted, is_same_spec
 from shoal.core.orchestrate.phase import is_rollback, stored_rollout
 from shoal.core.services.kinds import kind_of, with_present_kind
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.deployments import DeploymentHead, ServiceChange

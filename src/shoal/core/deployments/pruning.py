@@ -6,9 +6,9 @@ it to the older one. A deployment has these to bring back only if a route fails 
 
 from __future__ import annotations
 
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.history import change_from, last_deployment
 from shoal.core.deployments.phases import RUNNING
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action, Remove
 from shoal.model.base import replace

@@ -6,9 +6,9 @@ script that rolls back all services of a stack would therefore downgrade one tha
 
 from __future__ import annotations
 
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.history import last_deployment
 from shoal.core.orchestrate.comparison import is_same_spec
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.model.objects import Revision, Service
 from shoal.model.specs import ServiceSpec

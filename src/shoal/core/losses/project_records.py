@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.anonymous import unnamed_volumes_of
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.losses.live import live_release
 from shoal.core.losses.projects import after_deployment, project_of_release
 from shoal.core.services.data_sources import is_folder
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action
 from shoal.model.base import replace

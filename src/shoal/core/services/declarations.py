@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from shoal.core.services.stack import stack_label
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.settings.values import COMPLETED
 from shoal.core.view import SwarmView
-from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.base import replace
 from shoal.model.deployments import DEPLOYMENT_HEADS, DEPLOYMENTS, DeploymentHead, DeploymentPhase
 from shoal.model.objects import Service
@@ -30,13 +30,13 @@ def new_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration | None:
 
 
 def deployment_being_written(view: SwarmView, spec: ServiceSpec) -> DeploymentHead | None:
-    newest = next(_newest_first(view, spec), None)
+    newest = newest_deployment(view, stack_label(spec))
     return None if newest is None or newest.is_finished else newest
 
 
 def recorded_declaration(view: SwarmView, spec: ServiceSpec) -> Declaration:
     """Return what the stack's deployments declare about a service that is stored without a declaration."""
-    having = [each for each in _newest_first(view, spec) if not each.members or spec.name in each.members]
+    having = [each for each in _newest_first(view, stack_label(spec)) if not each.members or spec.name in each.members]
     standing = next((each for each in having if each.state.phase not in _TAKEN_BACK), None)
     if standing is None:
         return Declaration(is_awaited=is_awaited(view, spec.name))
@@ -63,8 +63,12 @@ def _guards_updates(deployment: DeploymentHead) -> bool:
     return deployment.guards_updates or deployment.state.undoes_failure
 
 
-def _newest_first(view: SwarmView, spec: ServiceSpec) -> Iterator[DeploymentHead]:
-    prefix = f"{spec.labels.get(NAMESPACE_LABEL)}/"
+def newest_deployment(view: SwarmView, stack: str) -> DeploymentHead | None:
+    return next(_newest_first(view, stack), None)
+
+
+def _newest_first(view: SwarmView, stack: str) -> Iterator[DeploymentHead]:
+    prefix = f"{stack}/"
     own = [record for record in view.records(DEPLOYMENTS.topic) if DEPLOYMENTS.key_of(record).startswith(prefix)]
     own.sort(key=lambda record: record.meta.created_version, reverse=True)
     return map(DEPLOYMENT_HEADS.decode, own)

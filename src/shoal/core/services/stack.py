@@ -10,6 +10,10 @@ from shoal.model.deployments import DEPLOYMENTS
 from shoal.model.specs import ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec
 
 
+def stack_label(spec: ServiceSpec) -> str:
+    return spec.labels.get(NAMESPACE_LABEL, "")
+
+
 def stack_of(view: SwarmView, spec: ServiceSpec | NetworkSpec | SecretSpec | ConfigSpec) -> str:
     """Return the stack in an object's label. A one-off task has that of the service that it was made from."""
     if stack := spec.labels.get(NAMESPACE_LABEL):

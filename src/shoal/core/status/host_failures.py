@@ -11,6 +11,8 @@ from collections.abc import Iterator
 
 from shoal.core.cluster.sick_nodes import can_vote
 from shoal.core.data.backups.gaps import DataItem, with_backups
+from shoal.core.data.standby.failover import standbys_of
+from shoal.core.data.standby.resent_files import resent_files
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches
@@ -29,8 +31,6 @@ from shoal.core.settings.service import (
     STATEFUL,
 )
 from shoal.core.settings.swarm import ADDRESS, ADDRESS_JOB
-from shoal.core.standby.failover import standbys_of
-from shoal.core.standby.resent_files import resent_files
 from shoal.core.tasks.reachability import all_as_reachable
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct, replace

@@ -17,6 +17,7 @@ from shoal.core.data.backups.findings import backup_findings, rehearsal_findings
 from shoal.core.data.backups.gaps import unprotected_findings
 from shoal.core.data.backups.recipe_keys import exposed_key_findings
 from shoal.core.data.backups.subjects import SecretsView
+from shoal.core.data.standby.findings import standby_findings
 from shoal.core.data.volumes.findings import data_findings
 from shoal.core.data.volumes.moves.drain import drain_findings
 from shoal.core.deployments.findings import deployment_findings, with_accepted_runs, with_their_deployments
@@ -26,7 +27,6 @@ from shoal.core.project_files.findings import repository_findings
 from shoal.core.routes.findings import CertificateStatus
 from shoal.core.schedule.proposals import Proposals
 from shoal.core.settings.service import ONE_OFF
-from shoal.core.standby.findings import standby_findings
 from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.exposed_ports import exposure_findings
 from shoal.core.status.floating_address import address_findings

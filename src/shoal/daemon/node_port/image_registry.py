@@ -17,13 +17,13 @@ from pathlib import Path
 
 from aiohttp import web
 
+from shoal.core.data.standby.copies import standby_services
 from shoal.core.data.volumes.moves.placement import arriving_services
 from shoal.core.dispatch.prefetch import upcoming_service
 from shoal.core.images.copies import is_asked_for
 from shoal.core.images.lending import names_needed, nodes_to_ask, requested_name
 from shoal.core.images.shared import holders, images_by_digest
 from shoal.core.images.tags import digests_for, find_images
-from shoal.core.standby.copies import standby_services
 from shoal.engine.images.formats import OCI_MANIFEST, Blob, Manifest, parse_manifest, sha256
 from shoal.engine.protocol import Images
 from shoal.errors import InvalidArgument, NotFound, ShoalError, Unavailable

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
 
+from shoal.core.data.standby.waiting_services import waiting_services
 from shoal.core.deployments import history
 from shoal.core.deployments.undoing import kind_that_holds_back
 from shoal.core.effects.comparison import Circumstances, compare
@@ -27,7 +28,6 @@ from shoal.core.losses.live import changed_by_hand, live_release
 from shoal.core.networks.kinds import is_overlay
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.payload_versions import data_by_version
-from shoal.core.standby.waiting_services import waiting_services
 from shoal.language.file_archive import PROJECT_FILE_LABEL
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.service_payloads import uses_of

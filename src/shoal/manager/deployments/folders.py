@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable, Mapping
 from functools import partial
 
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.folder_versions import current_folders, filled_sources, nodes_to_update
+from shoal.core.services.stack import stack_label
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import Unavailable
 from shoal.manager.background_work import BackgroundWork, Work

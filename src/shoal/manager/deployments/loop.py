@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments.history import has_services, heads_of, last_deployment, last_deployments, plan_forgetting
 from shoal.core.deployments.phases import RUNNING
+from shoal.core.services.stack import stack_label
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import BackgroundWork
 from shoal.manager.deployments.site_requests import SiteRequests

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from shoal.core.data.volumes.relative_folders import plan_folder_record
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.deployments import history
 from shoal.core.deployments.deployed_services import plan_guards
 from shoal.core.deployments.early_removals import reason_to_go_first
@@ -18,6 +17,7 @@ from shoal.core.losses.live import changed_by_hand, live_release
 from shoal.core.losses.project_records import plan_project_record
 from shoal.core.orchestrate.comparison import is_same_release
 from shoal.core.services.kinds import has_clients
+from shoal.core.services.stack import stack_label
 from shoal.errors import Conflict, InvalidArgument
 from shoal.lib.ids import Ids
 from shoal.manager.control.dry_run.forecast import ServiceForecast, forecast_of

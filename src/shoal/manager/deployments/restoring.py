@@ -6,7 +6,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 from shoal.core.data.volumes.returning_home import with_present_home
 from shoal.core.data.volumes.reused_data import returning_data
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.data.volumes.writers import as_deployed
 from shoal.core.deployments import history
 from shoal.core.deployments.deployed_services import with_kept_guard
@@ -21,6 +20,7 @@ from shoal.core.routes.guards_by_hand import with_present_maintenance
 from shoal.core.scaling.specs import first_scaling
 from shoal.core.services.defaults import is_job
 from shoal.core.services.scheduled_runs import has_scheduled_runs, leaves_run_alone, without_run
+from shoal.core.services.stack import stack_label
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.errors import Forbidden, InvalidArgument
 from shoal.language.file_archive import PROJECT_FILE_LABEL

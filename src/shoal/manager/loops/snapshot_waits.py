@@ -1,4 +1,4 @@
-"""Lets the orchestrator wait with an update until its snapshot has been tried (core/standby/update_snapshots.py)."""
+"""Lets an update wait until its snapshot has been tried (core/data/standby/update_snapshots.py)."""
 
 from __future__ import annotations
 
@@ -40,6 +40,6 @@ def _awaits_snapshot(view: View, service: Service, now_ns: int) -> bool:
     if not view.records(NODE_POOLS.topic):
         return False
     # a swarm without pools loads none of their code
-    from shoal.core.standby.update_snapshots import due_snapshots
+    from shoal.core.data.standby.update_snapshots import due_snapshots
 
     return bool(due_snapshots(view, service, now_ns))

@@ -9,9 +9,9 @@ from collections.abc import Callable
 import structlog
 
 from shoal.core.data.copies.damage import sources_with_accepted_damage
-from shoal.core.standby.copies import ROUND_SECONDS, reason_to_keep_copy, sources_to_copy
-from shoal.core.standby.last_copies import awaited_copies
-from shoal.core.standby.pooling import left_behind, pooled_of_stack
+from shoal.core.data.standby.copies import ROUND_SECONDS, reason_to_keep_copy, sources_to_copy
+from shoal.core.data.standby.last_copies import awaited_copies
+from shoal.core.data.standby.pooling import left_behind, pooled_of_stack
 from shoal.errors import Conflict, NotLeader, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff
 from shoal.manager.volumes.nodes import KeptStreams, relay_pieces

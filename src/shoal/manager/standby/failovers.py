@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 
+from shoal.core.data.standby.failover import plan_failovers, standbys_of
+from shoal.core.data.standby.resent_files import resent_files
 from shoal.core.data.volumes.moves.requests import plan_new_move
-from shoal.core.standby.failover import plan_failovers, standbys_of
-from shoal.core.standby.resent_files import resent_files
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.manager.lookup import find_node

@@ -1,11 +1,11 @@
-"""The leader's loop that has last copies kept as replaced data (rules: core/standby/last_copies.py)."""
+"""The leader's loop that has last copies kept as replaced data (rules: core/data/standby/last_copies.py)."""
 
 from __future__ import annotations
 
 from collections.abc import Hashable
 from functools import partial
 
-from shoal.core.standby.last_copies import is_over
+from shoal.core.data.standby.last_copies import is_over
 from shoal.core.versions import is_outdated
 from shoal.manager.background_work import BackgroundWork, Work
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once

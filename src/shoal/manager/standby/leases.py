@@ -1,4 +1,4 @@
-"""Renews the leases of pools, and fails a node over whose lease has ended (rules: core/standby/leases.py).
+"""Renews the leases of pools, and fails a node over whose lease has ended (rules: core/data/standby/leases.py).
 
 As with the leases of tasks, a node counts from before it answers the offer, and the leader then proves by a write that
 it still leads. So every lease of an earlier leader began before this one started.
@@ -10,8 +10,8 @@ import contextlib
 
 import structlog
 
+from shoal.core.data.standby.leases import awaits_failover, is_failing_over, is_recent, terms_of, wanted_lease
 from shoal.core.data.volumes.leases import RENEWALS_PER_LEASE, certain_end_ns
-from shoal.core.standby.leases import awaits_failover, is_failing_over, is_recent, terms_of, wanted_lease
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.lib.threads import uninterrupted
 from shoal.lib.units import SECOND_NS

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Hashable, Iterator
 from functools import partial
 
-from shoal.core.standby.affected_copies import affected_keys
-from shoal.core.standby.copies import (
+from shoal.core.data.standby.affected_copies import affected_keys
+from shoal.core.data.standby.copies import (
     PROMISED_AGE_NS,
     ROUND_SECONDS,
     choose_standby,
@@ -15,9 +15,9 @@ from shoal.core.standby.copies import (
     services_of_copy,
     wanted_standby,
 )
-from shoal.core.standby.last_copies import plan_last_copy
-from shoal.core.standby.leases import awaits_failover, wanted_lease
-from shoal.core.standby.pooling import is_standby_on
+from shoal.core.data.standby.last_copies import plan_last_copy
+from shoal.core.data.standby.leases import awaits_failover, wanted_lease
+from shoal.core.data.standby.pooling import is_standby_on
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.manager.background_work import BackgroundWork, Work

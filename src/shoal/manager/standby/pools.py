@@ -8,10 +8,9 @@ from collections.abc import Callable, Sequence
 
 import structlog
 
-from shoal.core.data.volumes.moves.steps import plan_replacements
-from shoal.core.standby.copies import ROUND_SECONDS
-from shoal.core.standby.last_copies import awaited_copies
-from shoal.core.standby.pooling import (
+from shoal.core.data.standby.copies import ROUND_SECONDS
+from shoal.core.data.standby.last_copies import awaited_copies
+from shoal.core.data.standby.pooling import (
     MoveWithinNode,
     due_moves,
     is_standby_on,
@@ -19,6 +18,7 @@ from shoal.core.standby.pooling import (
     reason_to_stay,
     tasks_with,
 )
+from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.errors import Conflict, NotLeader, ShoalError, Unavailable
 from shoal.lib.supervise import cancel_and_wait
 from shoal.manager.volumes.nodes import KeptStreams, stream_to

@@ -1,4 +1,4 @@
-"""What this manager has promised as a standby node (rules: core/standby/leases.py)."""
+"""What this manager has promised as a standby node (rules: core/data/standby/leases.py)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The leader's loop that has the snapshots before updates taken (rules: core/standby/update_snapshots.py)."""
+"""The leader's loop that has the snapshots before updates taken (rules: core/data/standby/update_snapshots.py)."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from functools import partial
 
 import structlog
 
-from shoal.core.standby.pooling import left_behind, pooled_of_stack
-from shoal.core.standby.update_snapshots import due_snapshots, nodes_to_ask
+from shoal.core.data.standby.pooling import left_behind, pooled_of_stack
+from shoal.core.data.standby.update_snapshots import due_snapshots, nodes_to_ask
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.lib.supervise import gather

@@ -10,10 +10,10 @@ from shoal.core.data.backups.readiness import longest_stop_ns, stopping_writers
 from shoal.core.data.backups.restores import known_spelling
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.damage import damage_obstacle, sources_with_accepted_damage
+from shoal.core.data.standby.last_copies import plan_keeping
 from shoal.core.data.volumes.moves.groups import tasks_using
 from shoal.core.data.volumes.moves.requests import plan_new_move, refuse_conflicting_move
 from shoal.core.members.quorum import reason_to_keep_any
-from shoal.core.standby.last_copies import plan_keeping
 from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
 from shoal.lib.units import SECOND_NS
 from shoal.manager.lookup import find_node

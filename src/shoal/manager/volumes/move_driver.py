@@ -10,13 +10,13 @@ import structlog
 
 from shoal.core.data.backups.loading import after_load, files_beside_dump
 from shoal.core.data.backups.subjects import find_repository
+from shoal.core.data.standby.pooling import stacks_on_arrival
 from shoal.core.data.volumes.moves import steps
 from shoal.core.data.volumes.moves.groups import has_volume, tasks_using
 from shoal.core.data.volumes.moves.obstacles import late_obstacle, reason_to_wait, unfinished_work
 from shoal.core.members.quorum import reason_to_keep_any
 from shoal.core.orchestrate.restart import STUCK_STOP_NS
 from shoal.core.services.data_sources import is_folder
-from shoal.core.standby.pooling import stacks_on_arrival
 from shoal.core.tasks.stop_order import stop_all_ns
 from shoal.errors import Conflict, NotLeader, OutOfSequence, ShoalError, Unavailable
 from shoal.lib.backoff import Backoff

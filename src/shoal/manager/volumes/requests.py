@@ -11,6 +11,7 @@ from shoal.core.data.backups.loading import loader_of, saved_and_restored_names
 from shoal.core.data.backups.origins import in_order_of_saving, saving_id
 from shoal.core.data.backups.subjects import find_repository, repository_for
 from shoal.core.data.backups.volume_listing import ListedVolume, list_data, list_volumes, with_replaced_copies
+from shoal.core.data.standby.last_copies import check_restore_of_newest_backup, keeping_notes, plan_keeping
 from shoal.core.data.volumes.anonymous import former_names
 from shoal.core.data.volumes.damage import plan_acceptance, plan_rebuilds, plan_replaceable
 from shoal.core.data.volumes.inventory import ANONYMOUS, Inventory
@@ -18,7 +19,6 @@ from shoal.core.data.volumes.moves import requests, steps
 from shoal.core.data.volumes.moves.drain import failed_drains
 from shoal.core.data.volumes.moves.groups import holders
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, node_obstacle
-from shoal.core.standby.last_copies import check_restore_of_newest_backup, keeping_notes, plan_keeping
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from shoal.lib.supervise import gather
 from shoal.manager.lookup import find_node

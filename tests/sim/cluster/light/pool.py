@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any
 from shoal.agent.standby.pooling import new_sources
 from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.users import users
-from shoal.core.data.volumes.sharing import stack_label
+from shoal.core.data.standby.copies import needless_snapshots
 from shoal.core.services.data_sources import is_folder
-from shoal.core.standby.copies import needless_snapshots
+from shoal.core.services.stack import stack_label
 from shoal.errors import Conflict, NotFound
 from shoal.model.base import Done, replace
 from shoal.model.containers.container import RunStatus

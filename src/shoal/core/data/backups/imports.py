@@ -15,11 +15,11 @@ from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import Group, group_of, holders
 from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obstacle
 from shoal.core.data.volumes.moves.requests import host_names, refuse_conflicting_move
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.members.quorum import has_members
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import is_folder, mounted_data, overlap, planned_slots
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict, InvalidArgument
 from shoal.model.deployments import STACK_FOLDERS

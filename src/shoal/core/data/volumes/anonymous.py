@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.data.copies.provisional import may_have
 from shoal.core.data.volumes.keeping import is_superseded, later_tasks
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.orchestrate.plan import NewId, new_task
 from shoal.core.orchestrate.slots import has_run
 from shoal.core.services.data_sources import all_mounts, has_one_slot, is_replaceable, is_volume_name
@@ -26,6 +25,7 @@ from shoal.core.services.kept_mounts import (
     with_former_name,
     with_kept_volume,
 )
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action, Create, PatchTask, Replace
 from shoal.model.base import replace

@@ -16,10 +16,11 @@ from functools import cached_property
 from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.one_copy import disk_volumes, keeps_one_copy
-from shoal.core.data.volumes.sharing import asks_for_copies, memory_volumes, sharing_groups, stack_label
+from shoal.core.data.volumes.sharing import asks_for_copies, memory_volumes, sharing_groups
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_named_volumes, has_one_slot, runs_once, sources_of
 from shoal.core.services.label_proxies import is_label_proxy, is_site, proxies_and_sites
+from shoal.core.services.stack import stack_label
 from shoal.core.settings.service import HOME
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView

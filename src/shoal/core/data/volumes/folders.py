@@ -25,7 +25,6 @@ from shoal.core.data.volumes.sharing import (
     mounts_of,
     needs_chosen_home,
     sharing_groups,
-    stack_label,
 )
 from shoal.core.data.volumes.unshared_folders import unshared_folders
 from shoal.core.placement.filters import first_failure, takes_tasks
@@ -34,6 +33,7 @@ from shoal.core.placement.requests import request_of
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_one_slot, has_slots, is_volume_name, keeps_data, runs_once, sources_of
 from shoal.core.services.label_proxies import is_site
+from shoal.core.services.stack import stack_label
 from shoal.core.settings.service import DEPENDS_ON, HOME, STATEFUL
 from shoal.core.tasks.as_in_compose import still_anonymous
 from shoal.core.view import SwarmView

@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.one_copy import can_keep_one_copy, shares_one_copy
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.services.data_sources import (
     all_mounts,
     expanded_source,
@@ -30,7 +29,7 @@ from shoal.core.services.declarations import declaration_of, deployment_being_wr
 from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.services.kinds import is_meant_to_end, kind_of
 from shoal.core.services.mount_names import names_of_mount
-from shoal.core.services.stack import follows_compose
+from shoal.core.services.stack import follows_compose, stack_label
 from shoal.core.settings.service import AUTOSCALE, ONE_OFF, QUORUM, VOLUME_KIND
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_within, mount_point

@@ -10,16 +10,10 @@ from __future__ import annotations
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.changes import requested_volumes
 from shoal.core.data.volumes.named_storage import mounted_spec
-from shoal.core.data.volumes.sharing import (
-    accepts_copies,
-    asks_for_copies,
-    local_volumes,
-    spreading_setting,
-    stack_label,
-)
+from shoal.core.data.volumes.sharing import accepts_copies, asks_for_copies, local_volumes, spreading_setting
 from shoal.core.services.data_sources import has_one_slot
 from shoal.core.services.defaults import is_replicated
-from shoal.core.services.stack import follows_compose
+from shoal.core.services.stack import follows_compose, stack_label
 from shoal.core.settings.service import STATEFUL
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument

@@ -13,8 +13,8 @@ from shoal.core.data.copies.provisional import Use, may_have, remaining_bindings
 from shoal.core.data.members.homes import members_of
 from shoal.core.data.volumes.anonymous import plan_forgetting
 from shoal.core.data.volumes.first_decision import should_wait
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.services.data_sources import is_volume_name, keeps_data, planned_slots, sources_of
+from shoal.core.services.stack import stack_label
 from shoal.core.settings.service import HOME
 from shoal.core.view import SwarmView
 from shoal.model.actions import Action, Replace

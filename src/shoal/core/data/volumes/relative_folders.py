@@ -11,7 +11,8 @@ import posixpath
 from collections.abc import Iterator, Mapping, Sequence
 
 from shoal.core.data.copies.catalog import Catalog
-from shoal.core.data.volumes.sharing import mounts_of, stack_label
+from shoal.core.data.volumes.sharing import mounts_of
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.language.host_paths import is_within, mount_point
 from shoal.model.actions import Action

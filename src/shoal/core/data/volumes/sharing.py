@@ -17,7 +17,6 @@ from shoal.core.services.defaults import replicas_of
 from shoal.core.services.kept_mounts import is_unnamed
 from shoal.core.settings.service import OWN_FOLDERS, QUORUM, STATEFUL
 from shoal.language.host_paths import is_data_folder, is_within
-from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.model.containers.spec import Mount
 from shoal.model.specs import ServiceSpec
 
@@ -85,10 +84,6 @@ def memory_volumes(spec: ServiceSpec) -> set[str]:
     """Return the named tmpfs volumes, through which services share sockets."""
     volumes = requested_volumes(spec).items()
     return {name for name, volume in volumes if volume.options.get("type") == "tmpfs" and "{{" not in name}
-
-
-def stack_label(spec: ServiceSpec) -> str:
-    return spec.labels.get(NAMESPACE_LABEL, "")
 
 
 def sharing_groups(

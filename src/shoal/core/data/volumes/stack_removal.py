@@ -13,8 +13,8 @@ from fnmatch import fnmatchcase
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.changes import requested_volumes
 from shoal.core.data.volumes.moves.requests import refuse_conflicting_move
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.services.data_sources import is_folder, mounted_data
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
 from shoal.language.stack_labels import NAMESPACE_LABEL

@@ -19,7 +19,7 @@ from shoal.core.data.volumes.kinds import decide_volume_kind
 from shoal.core.data.volumes.moves.groups import may_be_running
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.data.volumes.one_copy import keeps_one_copy, shares_one_copy
-from shoal.core.data.volumes.sharing import asks_for_copies, stack_label
+from shoal.core.data.volumes.sharing import asks_for_copies
 from shoal.core.databases.servers import may_be_database
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
@@ -36,6 +36,7 @@ from shoal.core.services.data_sources import (
 from shoal.core.services.database_images import image_name_of
 from shoal.core.services.dependency_graph import awaits_completion
 from shoal.core.services.shared_storage import export_of, storage_of
+from shoal.core.services.stack import stack_label
 from shoal.core.settings.service import SHARED_DATA
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down

@@ -6,8 +6,8 @@ from collections.abc import Collection
 from functools import cached_property
 from typing import NamedTuple
 
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.routes.labels import routing_of
+from shoal.core.services.stack import stack_label
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.view import SwarmView
 from shoal.model.findings import causes

@@ -14,7 +14,7 @@ from collections import defaultdict, deque
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.core.standby.space import (
+from shoal.core.data.standby.space import (
     HOST_RESERVE_BYTES,
     MIN_POOL_BYTES,
     MIN_STEP_BYTES,

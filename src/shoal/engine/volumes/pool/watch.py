@@ -11,7 +11,7 @@ from pathlib import Path
 
 import structlog
 
-from shoal.core.standby.space import (
+from shoal.core.data.standby.space import (
     MIN_PAUSE_SECONDS,
     PoolSpace,
     excess_bytes,

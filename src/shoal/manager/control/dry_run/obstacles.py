@@ -13,7 +13,7 @@ from shoal.core.data.volumes.shared.second_writer_risk import writers_of_other_s
 from shoal.core.data.volumes.sharing import bound_paths
 from shoal.core.data.volumes.writers import second_writers
 from shoal.core.deployments.folder_versions import has_other_files
-from shoal.core.deployments.migrations import completed_runs
+from shoal.core.deployments.repeated_jobs import completed_runs
 from shoal.core.deployments.undoing import kind_that_holds_back
 from shoal.core.networks.changes import Difference, network_changes
 from shoal.core.networks.encryption import with_encryption

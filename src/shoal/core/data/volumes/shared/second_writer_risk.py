@@ -12,7 +12,6 @@ from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.data.volumes.shared.default_protection import possible_nodes
 from shoal.core.data.volumes.shared.file_servers import on_file_servers
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.services.data_sources import exclusive_mounts, has_one_slot, keeps_data
 from shoal.core.services.scheduled_runs import with_ending_tasks
 from shoal.core.services.shared_storage import (
@@ -22,6 +21,7 @@ from shoal.core.services.shared_storage import (
     storage_of,
     writable_mounts,
 )
+from shoal.core.services.stack import stack_label
 from shoal.core.services.update_order import may_overlap
 from shoal.core.settings.service import (
     DEFAULT_WAIT_LABEL,

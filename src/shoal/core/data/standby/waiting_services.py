@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.standby.pooling import is_pooled, is_standby_on, pool_of, pooled_sources
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import is_part_of, mounted_data, sources_of, uses_directly
 from shoal.core.settings.service import HOME
-from shoal.core.standby.pooling import is_pooled, is_standby_on, pool_of, pooled_sources
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.model.base import replace

@@ -7,17 +7,17 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from shoal.core.cluster.shutdown import has_said_goodbye
+from shoal.core.data.standby.copies import OVERDUE_AGE_NS, PROMISED_AGE_NS, choose_standby, services_of_copy
+from shoal.core.data.standby.failover import parts_of, standbys_of, target_obstacle
+from shoal.core.data.standby.leases import failover_after_ns, wanted_lease
+from shoal.core.data.standby.pooling import is_pooled, is_standby_on, pool_of, pooled_sources
+from shoal.core.data.standby.resent_files import data_to_copy, is_sent, resent_files, target_without_data
+from shoal.core.data.standby.update_snapshots import missed_snapshots
 from shoal.core.data.volumes.inventory import Entry, Inventory
 from shoal.core.data.volumes.moves.groups import group_of
 from shoal.core.databases.redis import keeps_writes_in_memory
 from shoal.core.services.data_sources import is_folder, is_part_of
 from shoal.core.settings.service import OWN_FOLDERS
-from shoal.core.standby.copies import OVERDUE_AGE_NS, PROMISED_AGE_NS, choose_standby, services_of_copy
-from shoal.core.standby.failover import parts_of, standbys_of, target_obstacle
-from shoal.core.standby.leases import failover_after_ns, wanted_lease
-from shoal.core.standby.pooling import is_pooled, is_standby_on, pool_of, pooled_sources
-from shoal.core.standby.resent_files import data_to_copy, is_sent, resent_files, target_without_data
-from shoal.core.standby.update_snapshots import missed_snapshots
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView

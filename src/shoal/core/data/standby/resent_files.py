@@ -6,11 +6,12 @@ A pool takes no single file. But these need no copy: the node that takes over ge
 from __future__ import annotations
 
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.standby.pooling import data_on, is_pooled, is_standby_on, pool_of
 from shoal.core.data.volumes.moves.groups import Group, group_of
 from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obstacle
-from shoal.core.data.volumes.sharing import mounts_of, stack_label
+from shoal.core.data.volumes.sharing import mounts_of
 from shoal.core.services.data_sources import is_part_of
-from shoal.core.standby.pooling import data_on, is_pooled, is_standby_on, pool_of
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
 from shoal.model.containers.project_files import sent_files

@@ -7,16 +7,16 @@ from typing import NamedTuple
 
 from shoal.core.data.backups.restores import refuse_other_users
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.standby.pooling import data_on, has_data_on, is_pooled
+from shoal.core.data.standby.resent_files import data_to_copy, groups_without_data, resent_files, target_without_data
 from shoal.core.data.volumes.inventory import Inventory
 from shoal.core.data.volumes.moves.groups import Group, group_of
 from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obstacle
 from shoal.core.data.volumes.moves.requests import refuse_conflicting_move
-from shoal.core.data.volumes.sharing import stack_label
 from shoal.core.data.volumes.ties import tied_together
-from shoal.core.deployments.history import last_deployment, services_of
 from shoal.core.services.data_sources import is_part_of
-from shoal.core.standby.pooling import data_on, has_data_on, is_pooled
-from shoal.core.standby.resent_files import data_to_copy, groups_without_data, resent_files, target_without_data
+from shoal.core.services.declarations import newest_deployment
+from shoal.core.services.stack import stack_label
 from shoal.core.tasks.data_texts import source_text
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
@@ -187,7 +187,7 @@ def _failover(
     at_ns = min(by_source[source].at_ns for source in volumes)
     stacks = sorted({by_source[source].stack for source in volumes} - {""})
     steps = tuple(name for stack in stacks for name in _steps_completed_since(view, stack, at_ns))
-    deployments = filter(None, (last_deployment(view, stack) for stack in stacks))
+    deployments = filter(None, (newest_deployment(view, stack) for stack in stacks))
     files = tuple(path for path in resent_files(view, standby.node_id) if path in group.volumes)
     move = Move(
         id=move_id,
@@ -250,7 +250,7 @@ def _with_followers(view: SwarmView, standby: Standby, group: Group, now_ns: int
 
 
 def _steps_completed_since(view: SwarmView, stack: str, at_ns: int) -> Iterator[str]:
-    for service in services_of(view, stack):
+    for service in (each for each in view.services() if stack_label(each.spec) == stack):
         is_step = service.deployed is not None and service.deployed.kind == ServiceKind.ONE_SHOT
         completed = [task for task in view.tasks_of_service(service.id) if task.status.state == TaskState.COMPLETE]
         if is_step and any(task.status.applied_at_ns > at_ns for task in completed):

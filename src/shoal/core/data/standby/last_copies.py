@@ -10,8 +10,8 @@ import shlex
 from collections.abc import Collection, Iterator, Sequence
 
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.standby.pooling import data_on
 from shoal.core.services.data_sources import is_part_of, overlap
-from shoal.core.standby.pooling import data_on
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict

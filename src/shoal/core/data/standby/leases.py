@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from shoal.core.cluster.restarts import is_excused
 from shoal.core.cluster.shutdown import has_said_goodbye
+from shoal.core.data.standby.copies import OVERDUE_AGE_NS
+from shoal.core.data.standby.failover import standbys_of
+from shoal.core.data.standby.pooling import is_standby_on
 from shoal.core.settings.swarm import STANDBY_FAILOVER
-from shoal.core.standby.copies import OVERDUE_AGE_NS
-from shoal.core.standby.failover import standbys_of
-from shoal.core.standby.pooling import is_standby_on
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.objects import Node

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from shoal.core.data.standby.copies import possible_keys
 from shoal.core.services.data_sources import mounted_data, overlap, planned_slots
-from shoal.core.standby.copies import possible_keys
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.objects import Node, Record, Service

@@ -10,13 +10,13 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.standby.pooling import is_left_behind, is_standby_on, pooled_sources
 from shoal.core.data.volumes.moves.groups import may_be_running
-from shoal.core.data.volumes.sharing import stack_label
-from shoal.core.deployments.history import last_deployment
 from shoal.core.orchestrate.slots import age_key, is_dirty
 from shoal.core.services.data_sources import mounted_data, overlap, planned_slots
+from shoal.core.services.declarations import newest_deployment
 from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.core.standby.pooling import is_left_behind, is_standby_on, pooled_sources
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.deployments import DEPLOYMENTS
@@ -67,7 +67,7 @@ def _is_updated(view: SwarmView, service: Service, tasks: Sequence[Task]) -> boo
 
 def _deployment_of(view: SwarmView, revision: Revision) -> int:
     """Return the number of the deployment that has written a revision; 0 if none has."""
-    last = last_deployment(view, stack_label(revision.spec))
+    last = newest_deployment(view, stack_label(revision.spec))
     is_same_entry = last is not None and DEPLOYMENTS.created_at_ns(view, last.key) == revision.meta.created_at_ns
     return last.number if last is not None and is_same_entry else 0
 

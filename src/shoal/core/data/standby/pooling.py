@@ -9,8 +9,9 @@ from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.extra_copies import needs_copies
 from shoal.core.data.volumes.moves.groups import group_of, may_be_running, tasks_using
 from shoal.core.data.volumes.moves.obstacles import conflicting_move, reason_to_wait
-from shoal.core.data.volumes.sharing import own_paths, stack_label
+from shoal.core.data.volumes.sharing import own_paths
 from shoal.core.services.data_sources import has_slots, is_folder, is_part_of, mounted_data, mounted_volumes, outermost
+from shoal.core.services.stack import stack_label
 from shoal.core.settings.service import FAILOVER, QUORUM, has_shared_folders
 from shoal.core.settings.swarm import has_standby_copies
 from shoal.core.view import SwarmView

@@ -10,12 +10,12 @@ from collections.abc import Iterator, Sequence
 
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.damage import damage_obstacle
+from shoal.core.data.standby.pooling import data_on, has_data_on, is_standby_on, pooled_of_stack
 from shoal.core.data.volumes.moves.groups import group_of
 from shoal.core.data.volumes.moves.obstacles import conflicting_move
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_source
 from shoal.core.settings.swarm import STANDBY_FAILOVER
-from shoal.core.standby.pooling import data_on, has_data_on, is_standby_on, pooled_of_stack
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
