@@ -9,12 +9,13 @@ import structlog
 from shoal.core.cluster.recovery import is_rehearsal
 from shoal.core.data.backups.known_repositories import address_key
 from shoal.core.data.backups.repository import WRONG_PASSWORD, for_workers
+from shoal.core.data.backups.subject import SWARM
 from shoal.core.data.backups.subjects import find_repository
 from shoal.core.settings.service import BACKUP_REPOSITORY
 from shoal.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable
 from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.work import DataWork
-from shoal.model.backups import Repository
+from shoal.model.backups import COVERAGES, Repository
 from shoal.model.base import replace
 from shoal.model.objects import node_name
 from shoal.model.states import Role
@@ -77,7 +78,8 @@ async def _add_password(work: DataWork, node_id: str, call: calls.AddPassword) -
 def _opens_state(view: View, repository: Repository) -> bool:
     cluster = view.cluster()
     if cluster is None or not BACKUP_REPOSITORY.is_set(cluster.spec.labels):
-        return False
+        # a state that was saved earlier may be in any repository
+        return COVERAGES.get(view, SWARM) is not None
     try:
         own = find_repository(view, BACKUP_REPOSITORY.of(cluster.spec.labels))
     except InvalidArgument:
