@@ -446,3 +446,39 @@ def test_new_data_that_no_backup_can_save_is_harmful_once(swarm):
     deploy_media(1, "--dry-run", **{"shoal.backup.skip": "/data"})
     deploy_media(1, re.findall(r"--accept protection-ends\S+\w", printed)[0])
     deploy_media(2)
+
+
+@pytest.mark.parametrize(
+    ("name", "changed", "is_harmful"),
+    [
+        ("db", {"PGDATA": "/var/lib/postgresql/data/pgdata"}, True),
+        ("db", {"PGDATA": "/var/lib/postgresql/data/"}, False),
+        ("db", {"POSTGRES_USER": "shop"}, True),
+        ("db", {"POSTGRES_USER": "postgres"}, False),
+        ("db", {"POSTGRES_DB": "store"}, True),
+        ("renamed", {"POSTGRES_PASSWORD": "second-value"}, True),
+        ("renamed", {}, False),
+    ],
+)
+def test_what_a_database_with_files_would_ignore_or_start_empty_for_is_harmful(swarm, name, changed, is_harmful):
+    def database(**changes):
+        variables = {"POSTGRES_DB": "shop", "POSTGRES_PASSWORD": "first-value"} | changes
+        return postgres("postgres:17") | {"environment": variables | {"STOPS_IN": "0.1"}}
+
+    deploy(swarm, db=database())
+    show(swarm, SERVER_FILES)
+    deploy(swarm, fails=is_harmful, **{name: database(**changed)})
+
+
+@pytest.mark.parametrize(("image", "is_harmful"), [("redis:7", True), ("busybox", False)])
+def test_the_empty_volume_of_a_redis_is_not_unwritten(swarm, image, is_harmful):
+    deploy(swarm, queue=worker(1, image=image))
+    show(swarm, Sighting(is_unwritten=True))
+    deploy(swarm, fails=is_harmful, queue=worker(1, image=image, volumes=[]))
+
+
+def test_another_subpath_hides_the_data(swarm):
+    deploy(swarm, web=worker(1))
+    show(swarm, SERVER_FILES)
+    mount = {"type": "volume", "source": "data", "target": "/data", "volume": {"subpath": "media"}}
+    assert "another subpath" in deploy(swarm, fails=True, web=worker(1, volumes=[mount]))

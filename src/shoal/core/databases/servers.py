@@ -36,7 +36,8 @@ class Server(NamedTuple):
         upgrades_files: its image also opens the files of an earlier version.
         passwords: the variables that its image only reads for an empty volume, each with the command that changes
             that password. `{NAME}` stands for the value of another variable, and `NEW` for the password.
-        defaults: of the variables in those commands.
+        accounts: the further variables that it only reads then, such as the names of a user and a database.
+        defaults: of these variables.
         memory_servers: the names of its processes, if it keeps writes in memory until it is told to save.
         undeclared_volume: where it saves, although its image declares no volume.
         host_directory: a pattern for the directory that it names after its host, unless `host_variable` is set.
@@ -56,6 +57,7 @@ class Server(NamedTuple):
     version_in_tag: str = ""
     upgrades_files: bool = False
     passwords: Mapping[str, str] = {}
+    accounts: tuple[str, ...] = ()
     defaults: Mapping[str, str] = {}
     memory_servers: tuple[str, ...] = ()
     undeclared_volume: str = ""
@@ -71,7 +73,7 @@ _POSTGRES = Server(
     # before version 10, a major version had two numbers; a larger one than 39 is the number of somebody's build
     version_file="PG_VERSION", version_in_tag=r"^(9\.\d|[1-3]\d)\b",
     passwords={"POSTGRES_PASSWORD": "psql -U {POSTGRES_USER} -d postgres -c '\\password'"},
-    defaults={"POSTGRES_USER": "postgres"},
+    accounts=("POSTGRES_USER", "POSTGRES_DB"), defaults={"POSTGRES_USER": "postgres"},
 )  # fmt: skip
 _ALTER_ROOT = "-uroot -p -e \"ALTER USER root@'%' IDENTIFIED BY 'NEW', root@localhost IDENTIFIED BY 'NEW'\""
 _ALTER_MYSQL_USER = "-u{MYSQL_USER} -p -e \"ALTER USER CURRENT_USER() IDENTIFIED BY 'NEW'\""
@@ -89,10 +91,12 @@ SERVERS = (
         "MySQL", r"mysql(-server|-galera)?|percona(-server|-xtradb-cluster)?", 3306, has_only_private_ports=True,
         layouts=(Layout(("ibdata1", "mysql/")),), marks=("ibdata1",),
         passwords={"MYSQL_ROOT_PASSWORD": f"mysql {_ALTER_ROOT}", "MYSQL_PASSWORD": f"mysql {_ALTER_MYSQL_USER}"},
+        accounts=("MYSQL_USER", "MYSQL_DATABASE"),
     ),
     Server(
         "MariaDB", r"mariadb(-server|-galera)?", 3306, has_only_private_ports=True, upgrades_files=True,
         layouts=(Layout(("aria_log_control", "mysql/")),), marks=("aria_log_control",),
+        accounts=("MARIADB_USER", "MARIADB_DATABASE", "MYSQL_USER", "MYSQL_DATABASE"),
         passwords={
             "MARIADB_ROOT_PASSWORD": f"mariadb {_ALTER_ROOT}",
             "MYSQL_ROOT_PASSWORD": f"mariadb {_ALTER_ROOT}",
@@ -103,6 +107,7 @@ SERVERS = (
     Server(
         "MongoDB", r"mongo(db)?(-community-server)?|percona-server-mongodb", 27017, has_only_private_ports=True,
         layouts=(Layout(("WiredTiger", "journal/")),), marks=("WiredTiger",),
+        accounts=("MONGO_INITDB_ROOT_USERNAME",),
         passwords={
             "MONGO_INITDB_ROOT_PASSWORD": "mongosh -u {MONGO_INITDB_ROOT_USERNAME} admin "
             "--eval \"db.changeUserPassword('{MONGO_INITDB_ROOT_USERNAME}', passwordPrompt())\"",
@@ -115,7 +120,7 @@ SERVERS = (
     Server(
         "RabbitMQ", "rabbitmq", 5672, layouts=(Layout(("*@*/", "*@*-*"), name="mnesia"),), marks=("mnesia",),
         passwords={"RABBITMQ_DEFAULT_PASS": "rabbitmqctl change_password {RABBITMQ_DEFAULT_USER}"},
-        defaults={"RABBITMQ_DEFAULT_USER": "guest"},
+        accounts=("RABBITMQ_DEFAULT_USER", "RABBITMQ_DEFAULT_VHOST"), defaults={"RABBITMQ_DEFAULT_USER": "guest"},
         host_directory="/var/lib/rabbitmq/mnesia/rabbit@*", host_variable="RABBITMQ_NODENAME",
     ),
     Server(

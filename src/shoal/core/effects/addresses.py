@@ -14,6 +14,7 @@ from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.port_addresses import addresses_of
 from shoal.core.services.public_ports import database_at, key_of, port_text, public_ports
 from shoal.core.settings.service import AUTOSCALE, HTTPS_MAINTENANCE
+from shoal.model.base import replace
 from shoal.model.routes import EXACT
 from shoal.model.specs import PortConfig, ServiceSpec
 from shoal.model.stacks.effects import Effect, Evidence, Kind
@@ -70,7 +71,8 @@ def opened_beside_routes(
             is_new = key_of(port) not in were_open and _destination(spec, port) not in renumbered
             if is_new and not addresses_of(spec, port) and not database_at(spec, port):
                 text = f"{port_text(port)} of {spec.name} opens to everybody, past the routes and the hosts' firewalls"
-                yield spec.name, port, Effect(kind=Kind.PROTECTION_ENDS, text=text, names=(_port_name(spec, port),))
+                effect = Effect(kind=Kind.PROTECTION_ENDS, text=text, names=(_port_name(spec, port),))
+                yield spec.name, port, replace(effect, change=str(port.target_port))
 
 
 def _destination(spec: ServiceSpec, port: PortConfig) -> tuple[str, str, int]:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from shoal.core.effects.addresses import address_effects, guard_effects, opened_databases
 from shoal.core.effects.by_hand import changed_settings, settings_of
-from shoal.core.effects.database_passwords import password_effects
+from shoal.core.effects.databases import database_effects
 from shoal.core.effects.keys import digest_of
 from shoal.core.effects.ledger import ValueEvidence
 from shoal.core.effects.mounts import DataFacts, mount_effects
@@ -58,7 +58,7 @@ def compare(live: Release, wanted: Release, known: Circumstances) -> list[Effect
         *name_effects(live, wanted, known.network_of),
         *guard_effects(live, wanted),
         *mount_effects(live, wanted, known.data),
-        *password_effects(live, wanted, known.written, known.digest_key),
+        *database_effects(live, wanted, known.written, known.digest_key),
         *(_effect_on_changes_by_hand(live.specs[name], each, known.digest_key) for name, each in lost.items()),
         *_failover_effects(live, wanted, known.without_failover),
     ]

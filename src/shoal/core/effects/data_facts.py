@@ -12,7 +12,7 @@ from shoal.core.data.volumes.kinds import VolumeKinds, named_mounts
 from shoal.core.effects.mounts import DataFacts
 from shoal.core.effects.release import Release
 from shoal.core.services.data_sources import all_mounts, is_replaceable, may_hold_data
-from shoal.core.services.database_images import repository_of
+from shoal.core.services.database_images import repository_of, server_of
 from shoal.core.services.declarations import declaration_of
 from shoal.core.services.defaults import container_of
 from shoal.core.services.kept_mounts import is_unnamed
@@ -94,7 +94,13 @@ def _unwritten(view: SwarmView) -> set[str]:
         for source, stamp in report.stamps.items():
             is_empty = is_present and stamp.sighting.is_unwritten and not stamp.damage
             (empty if is_empty else doubtful).add(source)
-    return empty - doubtful
+    return {source for source in empty - doubtful if not _may_be_in_memory(view, source)}
+
+
+def _may_be_in_memory(view: SwarmView, source: str) -> bool:
+    """A Redis has its keys long before it first saves them."""
+    users = (each for each in view.services_mounting(source) if source in dict(named_mounts(each)))
+    return any(server.memory_servers for user in users if (server := server_of(user.spec)) is not None)
 
 
 def _without_database(view: SwarmView, service: Service) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
@@ -13,7 +14,7 @@ from shoal.core.tasks.data_texts import source_text
 from shoal.language.host_paths import mount_point
 from shoal.language.stack_labels import RECIPE_IMPORT_PATH, RECIPE_LABEL, RECIPE_MEMBER, STEP_LABEL
 from shoal.model.base import replace
-from shoal.model.containers.spec import Mount
+from shoal.model.containers.spec import Mount, VolumeOptions
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.effects import Effect, Evidence, Kind
 
@@ -68,8 +69,22 @@ def mount_effects(live: Release, wanted: Release, facts: DataFacts) -> Iterator[
                     effect = effect if heirs else replace(effect, evidence=(*effect.evidence, Evidence.UNCLAIMED))
                 yield effect
         if name in sources:
+            yield from _subpath_effects(spec, wanted.specs[name])
             for target in sorted(sources[name].keys() - _sources_by_target(spec).keys()):
                 yield Effect(service=name, text=f"mounts {source_text(sources[name][target])} at {target}")
+
+
+def _subpath_effects(before: ServiceSpec, after: ServiceSpec) -> Iterator[Effect]:
+    for old in filter(may_hold_data, all_mounts(before)):
+        new = mount_at(after, old.target)
+        if new is not None and new.source == old.source and _subpath_of(new) != _subpath_of(old):
+            effect = _effect(before.name, mount_point(old.target), old.source, {})
+            text = f"{old.target} gets another subpath of {source_text(old.source)}"
+            yield replace(effect, text=text, loss=f"the data of {before.name}: {text}", change=_subpath_of(new))
+
+
+def _subpath_of(mount: Mount) -> str:
+    return posixpath.normpath((mount.volume_options or VolumeOptions()).subpath)
 
 
 def _possible_heirs(removed: str, target: str, live: Release, wanted: Release, facts: DataFacts) -> list[str]:

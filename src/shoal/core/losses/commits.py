@@ -107,6 +107,9 @@ def person_lacks_live_commit(live: LiveRelease, history: History) -> bool:
 
 
 def commit_losses(live: LiveRelease, history: History, *, is_job: bool) -> Iterator[Effect]:
+    if not is_job and live.commit != history.commit and _is_other_branch(live, history):
+        # a hotfix looks the same as a feature that was meant for a preview, so this is no harm
+        yield Effect(text=f"Deploys the branch {history.branch}, where the live release is of {_sources(live).branch}")
     if has_live_commit(live, history):
         return
     if not is_job:

@@ -105,13 +105,16 @@ def second_writers(view: SwarmView, specs: Sequence[ServiceSpec], removed: Colle
             other = rival.service.spec
             if other.name not in deployed and any(map(_is_alive, view.tasks_of_service(rival.service.id))):
                 removal = f"docker service rm {other.name}"
+                own_data = ""
                 if stack_label(other) == stack_label(spec):
                     removal = "deploy with --prune"
+                elif stack_label(other):
+                    own_data = f"for data of its own beside stack {stack_label(other)}, remove the volume's `name:`; "
                 yield obstacle(
                     name=spec.name,
                     text=f"service {other.name}, which is not in this file, writes to {source_text(rival.source)} too, "
-                    f"and two writers can ruin the data: if this service replaces it, {removal}, which keeps the data; "
-                    f'if both are meant to write, add {SHARED_DATA}: "true" to deploy.labels',
+                    f"and two writers can ruin the data: {own_data}if this service replaces it, {removal}, which keeps "
+                    f'the data; if both are meant to write, add {SHARED_DATA}: "true" to deploy.labels',
                     topic="mount",
                     detail=rival.source,
                 )
