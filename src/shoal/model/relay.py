@@ -113,6 +113,8 @@ class PathsFound(Struct, tag="paths-found"):
     volumes: tuple[Volume, ...] | None = None
     # those of the paths that are on a filesystem which no other host can have
     on_own_disk: tuple[str, ...] = ()
+    # those of them that are directories with nothing in them
+    empty: tuple[str, ...] = ()
 
 
 class BlobChunk(Struct, tag="blob-chunk"):

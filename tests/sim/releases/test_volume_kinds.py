@@ -482,3 +482,17 @@ def test_another_subpath_hides_the_data(swarm):
     show(swarm, SERVER_FILES)
     mount = {"type": "volume", "source": "data", "target": "/data", "volume": {"subpath": "media"}}
     assert "another subpath" in deploy(swarm, fails=True, web=worker(1, volumes=[mount]))
+
+
+def test_a_databases_secret_only_changes_if_a_person_says_so(swarm):
+    Path("key").write_text("first-value")
+    database = postgres("postgres:17") | {"secrets": ["key"]}
+    database["environment"] += ["POSTGRES_PASSWORD_FILE=/run/secrets/key"]
+    deploy(swarm, db=database)
+    show(swarm, SERVER_FILES)
+    deploy(swarm, db=database)
+    Path("key").write_text("first-value\n")
+    swarm.shoal("secret update shop_key key")
+    Path("key").write_text("second-value")
+    assert "psql -U postgres" in swarm.shoal("secret update shop_key key", fails=True)
+    swarm.shoal("secret update --accept-losses shop_key key")

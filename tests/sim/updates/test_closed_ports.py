@@ -80,7 +80,7 @@ def test_a_port_for_udp_does_not_wait_for_tcp(swarm):
 
 @pytest.mark.parametrize(("port", "routed"), [(80, [2]), (443, [])])
 def test_a_route_leads_only_to_a_port_that_is_open(swarm, port, routed):
-    settings = {"ports": ["8443:443"], "deploy": {"update_config": {"order": "stop-first"}}}
+    settings = {"ports": ["0.0.0.0:8443:443"], "deploy": {"update_config": {"order": "stop-first"}}}
     first = site(1, **settings)
     first["environment"].append("SECOND_PORT=443")
     deploy(swarm, web=first)

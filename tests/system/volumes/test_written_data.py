@@ -152,13 +152,19 @@ def test_an_upgrade_restarts_no_task_and_keeps_what_the_predecessor_has_started(
         assert read(m1, "shop_queue", "/data/jobs", "/w/page") == ["order", "2"]
 
 
-def test_each_replica_keeps_its_anonymous_volume_and_gets_the_new_images_files(node, deploy):
+@pytest.mark.parametrize("stack", ["pair", "grown"])
+def test_each_replica_keeps_its_anonymous_volume_and_gets_the_new_images_files(node, deploy, stack):
     def in_replicas(script):
-        return [node.shoal("exec", f"pair_web.{slot}", "sh", "-c", script).stdout.split() for slot in (1, 2)]
+        return [node.shoal("exec", f"{stack}_web.{slot}", "sh", "-c", script).stdout.split() for slot in (1, 2)]
 
     for release in "12":
-        image = build(node, f"pair:{release}", f"mkdir /w; echo {release} >/w/page", "VOLUME /w")
-        deploy("pair", web={"image": image, "command": "sleep 1d", "init": True, "deploy": QUICKLY | {"replicas": 2}})
+        image = build(node, f"{stack}:{release}", f"mkdir /w; echo {release} >/w/page", "VOLUME /w")
+        web = {"image": image, "command": "sleep 1d", "init": True, "deploy": QUICKLY}
+        if (stack, release) == ("grown", "1"):
+            deploy(stack, web=web)
+            node.shoal("exec", "grown_web", "touch", "/w/upload")
+            wait_for(lambda: "grown_web" in node.shoal("volume", "ls", "--swarm").stdout, "the volume is data")
+        deploy(stack, web=web | {"deploy": QUICKLY | {"replicas": 2}})
         if release == "1":
             uploads = in_replicas("hostname | tee /w/upload")
     assert in_replicas("cat /w/page /w/upload") == [["2", *each] for each in uploads]

@@ -11,7 +11,7 @@ from shoal.core.one_off import next_release_spec, origin_in_stack
 from shoal.core.orchestrate.trial import judge
 from shoal.core.routes.preview import preview_routers
 from shoal.core.routes.settings import settings_of
-from shoal.core.status.hidden_sites import hidden_site_findings, proxy_remarks
+from shoal.core.status.hidden_sites import hidden_site_findings, proxy_advice
 from shoal.core.status.survey import survey
 from shoal.core.tasks.as_in_compose import for_its_node, start_patience_ns, trusts_early_check
 from shoal.core.tasks.container_config import container_config
@@ -77,7 +77,7 @@ def test_a_site_that_its_proxy_cannot_see_is_reported() -> None:
     labels = {"com.docker.stack.namespace": "by-docker"}
     swarm = DataSwarm(*(replace(each, labels=labels) for each in (spec_of("traefik", SOCKET), SITE)))
     assert "traefik on n1 can't find service site on n2, n3" in next(hidden_site_findings(swarm.view)).text
-    assert not list(proxy_remarks(swarm.view, [SITE]))
+    assert not list(proxy_advice(swarm.view, [SITE]))
 
 
 @pytest.mark.parametrize(
@@ -91,8 +91,8 @@ def test_a_site_that_its_proxy_cannot_see_is_reported() -> None:
 )
 def test_a_deployment_says_what_becomes_of_a_site(other, text) -> None:
     hidden = container(labels={"traefik.enable": "false"})(service_spec("db"))
-    *of_socket, remark = proxy_remarks(DataSwarm().view, [other, SITE, hidden])
-    assert text in remark.text
+    *of_socket, advice = proxy_advice(DataSwarm().view, [other, SITE, hidden])
+    assert text in advice.text
     assert all("only those of one node" in each.text for each in of_socket)
 
 

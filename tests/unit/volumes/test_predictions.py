@@ -8,6 +8,7 @@ from shoal.core.cluster.shutdown import connected_status
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.volumes.folders import Folders, PathSurvey
+from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import group_of
 from shoal.core.data.volumes.moves.placement import leaves_by_move, with_availability
 from shoal.core.data.volumes.moves.requests import new_move
@@ -23,6 +24,7 @@ from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Remove
 from shoal.model.backups import SAVED_DATA, SavedCopy, SavedData, Snapshot
 from shoal.model.base import replace
+from shoal.model.containers.spec import Driver, VolumeOptions
 from shoal.model.objects import Service
 from shoal.model.requests import RunRequest
 from shoal.model.states import Availability, ShutdownStage, TaskState
@@ -160,8 +162,21 @@ def test_a_running_service_is_only_tied_to_the_node_that_it_has(replicas):
     assert home_for(swarm, spec, ["/srv/db"]) == (swarm.places("db")[0] if replicas == 1 else None)
 
 
-def home_for(swarm, spec, on_own_disk):
+def home_for(swarm, spec, on_own_disk, **more):
     view = swarm.view
     found = {node.id: frozenset({"/srv/db", "/var/log"}) for node in view.nodes()}
-    paths = PathSurvey(found=found, on_own_disk=on_own_disk)
+    paths = PathSurvey(found=found, on_own_disk=on_own_disk, **more)
     return Folders(view, [spec], paths, survey(view.nodes(), view, 0)).services["db"].labels.get("shoal.home")
+
+
+@pytest.mark.parametrize("with_files", ["n1", "n2", "n3"])
+def test_a_new_service_goes_to_the_node_whose_folder_has_files(with_files):
+    swarm = DataSwarm()
+    empty = {node.id: ["/srv/db"] for node in swarm.view.nodes() if node.id != with_files}
+    assert home_for(swarm, spec_of("db", "/srv/db"), ["/srv/db"], empty=empty) == with_files
+
+
+def test_a_task_waits_for_the_folder_that_its_volume_shows():
+    driver = Driver(name="local", options={"type": "none", "o": "bind", "device": "/srv/db"})
+    swarm = DataSwarm(spec_of("db", replace(mount("data"), volume_options=VolumeOptions(driver_config=driver))))
+    assert Homes(swarm.view).waits(swarm.view.service_named("db"))

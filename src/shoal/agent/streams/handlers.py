@@ -210,4 +210,13 @@ def _existing(engine: Engine, paths: Iterable[str]) -> relay.PathsFound:
         path: filesystem_of(Path(os.path.realpath(engine.source_on_host(path))), mountinfo) for path in found
     }
     on_own_disk = tuple(path for path in found if not is_shared_filesystem(filesystems[path]))
-    return relay.PathsFound(paths=found, devices=engine.device_names(), on_own_disk=on_own_disk)
+    empty = tuple(path for path in on_own_disk if _is_empty_directory(engine.source_on_host(path)))
+    return relay.PathsFound(paths=found, devices=engine.device_names(), on_own_disk=on_own_disk, empty=empty)
+
+
+def _is_empty_directory(path: str) -> bool:
+    try:
+        with os.scandir(path) as entries:
+            return next(entries, None) is None
+    except OSError:
+        return False

@@ -96,6 +96,7 @@ class _PayloadHandlers(Generic[Payload]):
         deployment = Deployment(
             is_of_stack=request.headers.get("User-Agent", "").startswith(DOCKER_CLIENT),
             wants_all_updated=flag(request, "toAll"),
+            guards_passwords=flag(request, "guardsPasswords"),
         )
         await payloads.update(self._type, request.match_info["id"], version, spec, actor_of(request), deployment)
         return empty_response()

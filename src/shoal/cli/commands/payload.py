@@ -90,9 +90,9 @@ def _create(kind: str, name: str, path: str | None, given: Mapping[str, Any]) ->
     click.echo(connect().post(f"/{kind}s/create", body)["ID"])
 
 
-def _update(kind: str, name: str, path: str) -> None:
-    data = _read(path)
-    connect().change(f"/{kind}s/{name}", lambda spec: {**spec, "Data": data}, {"toAll": True}, always=True)
+def _update(kind: str, name: str, path: str, *, guards_passwords: bool = False) -> None:
+    data, query = _read(path), {"toAll": True, "guardsPasswords": guards_passwords}
+    connect().change(f"/{kind}s/{name}", lambda spec: {**spec, "Data": data}, query, always=True)
     click.echo(name)
 
 
@@ -165,11 +165,12 @@ def create_config(name: str, path: str, **given: Any) -> None:
 
 
 @command("update", "SECRET file|-", "Change the data of a secret, and update the services that use it")
+@flag("--accept-losses", text="Say yes to a new password that you have already given its database")
 @click.argument("name", metavar="SECRET")
 @click.argument("path", metavar="file|-")
-def update_secret(name: str, path: str) -> None:
+def update_secret(name: str, path: str, accept_losses: bool | None) -> None:
     """Change a secret's data."""
-    _update("secret", name, path)
+    _update("secret", name, path, guards_passwords=not accept_losses)
 
 
 @command("update", "CONFIG file|-", "Change the data of a config, and update the services that use it")

@@ -45,8 +45,9 @@ def is_sole_writer_elsewhere(spec: ServiceSpec) -> bool:
 
 
 def owns_volume(spec: ServiceSpec, sources: Iterable[DataSource]) -> bool:
-    """Whether a slot has a plain volume that no other slot of its service uses."""
-    return any(each.is_plain and (each.is_per_slot or has_one_slot(spec)) for each in sources)
+    """Whether a slot has a volume on its node's disk that no other slot of its service uses."""
+    on_disk = (each for each in sources if each.is_plain or each.is_bound_folder)
+    return any(each.is_per_slot or has_one_slot(spec) for each in on_disk)
 
 
 def is_stateful_by_default(cluster: Cluster | None) -> bool:

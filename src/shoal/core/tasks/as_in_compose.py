@@ -5,7 +5,7 @@ None of it is in their specs, since a change there would restart the stacks that
 
 from __future__ import annotations
 
-from shoal.core.services.data_sources import has_one_slot, is_replaceable, runs_once
+from shoal.core.services.data_sources import all_mounts, has_one_slot, is_of_slot, is_replaceable, runs_once
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.stack import follows_compose
 from shoal.core.services.update_order import may_overlap, updates_start_first
@@ -73,8 +73,9 @@ def still_anonymous(view: SwarmView, before: Task, spec: ServiceSpec) -> dict[st
     """Return a task's anonymous volumes, except where the file has removed the mount or has another one now."""
     if not before.anonymous_volumes:
         return {}
+    # the volume that the first replica has kept is no mount of the others
     old, new = (
-        {mount_point(each.target): each for each in (one.task_template.container_spec or ContainerSpec()).mounts}
+        {mount_point(each.target): each for each in all_mounts(one) if is_of_slot(each, one, before.slot)}
         for one in (view.revision_of(before).spec, spec)
     )
     gone = (old.keys() - new.keys()) | {target for target, each in new.items() if each.source or each.type != "volume"}

@@ -10,6 +10,7 @@ from shoal.core.deployments import history
 from shoal.core.deployments.undoing import kind_that_holds_back
 from shoal.core.effects.comparison import Circumstances, compare
 from shoal.core.effects.data_facts import data_facts, unsavable_effects, with_unwritten, written_sources
+from shoal.core.effects.databases import database_effects
 from shoal.core.effects.harm import level_of
 from shoal.core.effects.keys import salted
 from shoal.core.effects.ledger import (
@@ -26,8 +27,10 @@ from shoal.core.effects.rollbacks import is_same_release, standing_rollback, und
 from shoal.core.effects.shared_names import SharedNetwork, name_effects
 from shoal.core.losses.live import changed_by_hand, live_release
 from shoal.core.networks.kinds import is_overlay
+from shoal.core.services.database_images import is_database_server
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.payload_versions import data_by_version
+from shoal.errors import Conflict
 from shoal.language.file_archive import PROJECT_FILE_LABEL
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.service_payloads import uses_of
@@ -35,7 +38,7 @@ from shoal.model.actions import Action
 from shoal.model.containers.project_files import sent_files
 from shoal.model.deployments import VALUE_LEDGERS
 from shoal.model.objects import Config, Network, Secret, Service
-from shoal.model.specs import ServiceSpec
+from shoal.model.specs import ConfigSpec, SecretSpec, ServiceSpec
 from shoal.model.stacks.effects import Effect, Evidence, Level, ValueLedger, ValueOrigins
 from shoal.store.view import View
 
@@ -103,6 +106,15 @@ def losses_of_write(view: View, service: Service, changed: Service, evidence: tu
         written=written_sources(view),
     )
     return [effect for effect in compare(live, wanted, known) if level_of(effect) != Level.LINE]
+
+
+def refuse_ignored_password(view: View, secret: SecretSpec | ConfigSpec) -> None:
+    """Raise Conflict if a secret's new data is a password that a database wouldn't read."""
+    live = _release(view, (service for service in view.services() if is_database_server(service.spec)))
+    changed = {key: secret.data for key in live.values if (key.kind, key.name) == (SECRET, secret.name)}
+    wanted = live._replace(values={**live.values, **changed})
+    for effect in database_effects(live, wanted, written_sources(view), ""):
+        raise Conflict(f"production would lose {effect.loss}; {effect.remedy}, with --accept-losses")
 
 
 def effects_of_removal(after: View, removed: Collection[Service]) -> list[Effect]:

@@ -12,6 +12,7 @@ from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
+from shoal.manager.control.effects import refuse_ignored_password
 from shoal.manager.control.notify_checks import check_notify_secret
 from shoal.manager.control.payload_rollout import has_outdated_users, roll_out, with_data
 from shoal.manager.control.rollback_target import check_no_update_needs
@@ -40,6 +41,8 @@ class Deployment(Struct):
     is_of_stack: bool = False
     # Unchanged data doesn't show that: a client that only changes a config's labels sends its data back too.
     wants_all_updated: bool = False
+    # refuse a secret's new data if a database would go on with its old password
+    guards_passwords: bool = False
 
 
 def plan_payload_update(
@@ -115,6 +118,8 @@ class PayloadControl:
         def change(view: View, payload: Payload) -> Sequence[Action]:
             if spec.name != payload.spec.name:
                 raise InvalidArgument(ONLY_LABELS_AND_DATA)
+            if deployment is not None and deployment.guards_passwords:
+                refuse_ignored_password(view, spec)
             return plan_payload_update(view, payload, spec, deployment, self._clock.now_ns())
 
         await self._write(type_, reference, version, change, actor)

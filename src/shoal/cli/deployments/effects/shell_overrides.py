@@ -29,7 +29,7 @@ def shell_overrides(project: Project) -> Iterator[Effect]:
             yield Effect(
                 kind=Kind.IGNORED_OVERRIDE,
                 text=f"this shell gives {name} another value than the stored one",
-                remedy=f"run `unset {name}`, or store the new value with `shoal env set`",
+                remedy=f"run `unset {name}`, or store the new value with `shoal env set NAME=VALUE`",
                 names=(name,),
                 change=digest_of(text, value),
             )

@@ -39,7 +39,7 @@ def check_swarm_key(view: SecretsView, labels: Mapping[str, str]) -> None:
 
 
 def exposed_key_findings(view: SecretsView) -> Iterator[Finding]:
-    for service in view.services():
+    for service in (each for each in view.services() if RECIPE_LABEL in each.spec.labels):
         if worker := _exposed_worker(view, service.spec, _swarm_labels(view)):
             yield causes.EXPOSED_STATE_KEY.about(service, worker=worker)
 

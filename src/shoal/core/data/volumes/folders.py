@@ -63,13 +63,15 @@ class PathSurvey(Struct):
     """`found`: the paths that exist, for each node that has answered. `creatable`: those that may be created.
 
     `near_node_id`: the node that the user works on, where relative paths are expected to lead.
-    `on_own_disk`: the paths that some node has on a filesystem which no other can have.
+    `on_own_disk`: the paths that some node has on a filesystem which no other can have. `empty`: by node, those
+    of them that have nothing in them.
     """
 
     found: Mapping[str, frozenset[str]]
     creatable: Collection[str] = ()
     near_node_id: str = ""
     on_own_disk: Collection[str] = ()
+    empty: Mapping[str, Collection[str]] = {}
 
 
 class Folders:
@@ -88,6 +90,7 @@ class Folders:
         self._specs = specs
         # a node that is missing here hasn't answered, so any path may be on it
         self._found = survey.found
+        self._empty = survey.empty
         self._near_node_id = survey.near_node_id
         self._infos = infos
         self._homes = Homes(view)
@@ -187,17 +190,19 @@ class Folders:
         """Return a sort key for nodes that may become a home; the smallest is the best."""
         info = self._infos[node_id]
         has_data = has_anonymous_volumes = False
-        absent_path_count = unfit_service_count = 0
+        absent_path_count = empty_path_count = unfit_service_count = 0
         for spec in group:
             has_data |= node_id in dict(self._data_of(spec))
             has_anonymous_volumes |= self._has_anonymous_volumes(spec, node_id)
             absent_path_count += len(set(bound_paths(spec)) - self._found[node_id])
+            empty_path_count += len(self._unshared.intersection(bound_paths(spec), self._empty.get(node_id, ())))
             if first_failure(request_of(spec, None, "", 0), info) is not None:
                 unfit_service_count += 1
         return (
             not takes_tasks(info.node),
             not has_data,
             absent_path_count,
+            empty_path_count,
             unfit_service_count,
             not has_anonymous_volumes,
             # the rest are mere preferences

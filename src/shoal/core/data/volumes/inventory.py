@@ -17,6 +17,7 @@ from shoal.core.data.volumes.moves.groups import User, group_among, may_be_runni
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.services.data_sources import (
     DataSource,
+    all_mounts,
     has_slots,
     is_folder,
     is_listed_in,
@@ -147,9 +148,9 @@ class Inventory:
         return Companions(self._view, self.homes)
 
     def _mounted(self, service: Service) -> Iterator[Entry]:
-        spec = mounted_spec(self._view, service.spec)
-        if not any(writable_sources(spec, service.id, 1)):
+        if not all_mounts(service.spec):
             return
+        spec = mounted_spec(self._view, service.spec)
         for slot in sorted({*self.homes.slots_of(service.id), *planned_slots(service)}):
             for source, mount in writable_sources(spec, service.id, slot):
                 is_remote = not is_of_node(mount) or (has_shared_folders(spec.labels) and not source.is_plain)

@@ -195,7 +195,13 @@ def _judge(
     infos = survey(view.find(Node), view, now_ns)
     found = {node_id: frozenset(response.paths) for node_id, response in responses.items() if node_id in infos}
     on_own_disk = frozenset(path for node_id in found for path in responses[node_id].on_own_disk)
-    paths = PathSurvey(found=found, creatable=request.folders, near_node_id=near_node_id, on_own_disk=on_own_disk)
+    paths = PathSurvey(
+        found=found,
+        creatable=request.folders,
+        near_node_id=near_node_id,
+        on_own_disk=on_own_disk,
+        empty={node_id: responses[node_id].empty for node_id in found},
+    )
     folders = Folders(view, specs, paths, infos)
     devices = {node_id: (*each.paths, *each.devices) for node_id, each in responses.items() if each.devices is not None}
     obstacles = [
