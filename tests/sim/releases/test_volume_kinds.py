@@ -404,6 +404,13 @@ def test_an_image_that_cannot_open_the_files_is_refused_while_the_server_runs(sw
     deploy(swarm, db=postgres("pgautoupgrade/pgautoupgrade:17"))
 
 
+def test_an_image_whose_tag_lies_starts_again_after_a_scaling_to_zero(swarm):
+    deploy(swarm, db=postgres("postgres:17"))
+    show(swarm, Sighting(server_directory=b".", server_version="15"))
+    swarm.shoal("service scale shop_db=0")
+    swarm.shoal("service scale shop_db=1")
+
+
 def test_a_dump_still_upgrades_a_database(swarm):
     deploy(swarm, db=postgres("postgres:15"))
     show(swarm, Sighting(server_directory=b".", server_version="15"))

@@ -146,6 +146,7 @@ def test_containers_above_pooled_data_see_it_with_their_own_access(tmp_path: Pat
         (tmp_path / "files").mkdir()
         (tmp_path / "files" / "page").write_text("imported")
         wait_for(lambda: m1.request("GET", "/shoal/standby")[0] == 200, "it leads", 60)
+        wait_for(lambda: "Ready" in m1.docker("node", "ls").stdout, "its node is connected", 60)
         m1.shoal("volume", "import", str(pages), str(tmp_path / "files"))
         wait_for_filesystem(is_pool=True)
         check(containers, "replaced")

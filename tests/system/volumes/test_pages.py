@@ -191,7 +191,10 @@ def test_postgresql_with_its_own_user_gets_a_new_version_by_a_dump(tmp_path: Pat
         reader.in_task(f"{client} {SELECT}")
         reader.run("docker secret create backups backups.env", *printed("back-up-a-database", "text", "PostgreSQL"))
         reader.in_task(f"{client} {INSERT.format(2)}")
-        reader.run(*printed("back-up-a-database", "text", "A new major version of PostgreSQL"))
+        # a tag that names a version would promise what the stand-in can't keep
+        manager.docker("tag", "postgres:17", "postgres:next")
+        steps = printed("back-up-a-database", "text", "A new major version of PostgreSQL")
+        reader.run(*(each.replace("postgres:17", "postgres:next") for each in steps))
         reader.run("shoal service scale shop_db=1")
         assert reader.in_task(f"{client} {SELECT}").split() == ["1", "2"]
 

@@ -37,8 +37,8 @@ def version_obstacle(view: SwarmView, spec: ServiceSpec) -> str:
     if not is_database_server(spec) or not is_replicated(spec) or not replicas_of(spec):
         return ""
     image, stored = container_of(spec).image, view.service_named(spec.name)
-    if stored is not None and replicas_of(stored.spec) and container_of(stored.spec).image == image:
-        # whatever it does with those files, it does already
+    if stored is not None and _last_running_image(view, stored) == image:
+        # whatever it does with those files, it has done already
         return ""
     if _program_of(spec) not in ("", _program_of(stored.spec) if stored is not None else ""):
         # it may be there to convert the files
@@ -51,6 +51,12 @@ def version_obstacle(view: SwarmView, spec: ServiceSpec) -> str:
                 f"keep that version, or upgrade by a dump, as in {UPGRADE_PAGE}"
             )
     return ""
+
+
+def _last_running_image(view: SwarmView, service: Service) -> str:
+    newest_first = sorted(view.revisions_of(service.id), key=lambda each: each.spec_version, reverse=True)
+    specs = (service.spec, *(each.spec for each in newest_first))
+    return next((container_of(spec).image for spec in specs if replicas_of(spec)), "")
 
 
 def _sightings(view: SwarmView, source: str) -> Iterator[Sighting]:
