@@ -61,7 +61,10 @@ def test_files_go_in_and_out_with_owners_modes_and_links(lab: Lab, tmp_path: Pat
     assert "Imported data on w1" in m2.shoal("volume", "import", "data", str(source)).stdout
     wait_for_log(w1, ["imported", "start"])
     assert describe(files_of(w1)) == describe(source)
-    m2.shoal("volume", "export", "--output", str(archive := tmp_path / "data.tar"), "data")
+    task_id = task_of(m2)["ID"]
+    m2.shoal("volume", "export", "--output", str(tmp_path / "paused.tar"), "data")
+    assert task_of(m2)["ID"] == task_id
+    m2.shoal("volume", "export", "--consistency=stop", "--output", str(archive := tmp_path / "data.tar"), "data")
     wait_for_log(w1, ["imported", "start", "end", "start"])
     subprocess.run(["gzip", "--keep", archive], check=True)
     m2.shoal("volume", "import", "copy", str(archive), str(folder := tmp_path / "folder"), f"{archive}.gz")

@@ -90,5 +90,5 @@ def test_an_upgrade_restarts_nothing_and_alarms_nobody(tmp_path: Path) -> None:
         assert "replaced" in refusal(m1, "volume", "backup", "data")
         m1.shoal("volume", "restore", "data")
         start_db(m1)
-        wait_for_log(m3, ["start", "end", "start"])
+        wait_for_log(m3, ["start", "start"])
         assert not alarms(m1)
