@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -203,14 +203,13 @@ def _without_files(container: Container) -> Container:
     return replace(container, config=replace(container.config, files=()))
 
 
-def _existing(engine: Engine, paths: Iterable[str]) -> relay.PathsFound:
-    found = tuple(path for path in paths if os.path.lexists(engine.source_on_host(path)))
+def _existing(engine: Engine, paths: Sequence[str]) -> relay.PathsFound:
+    on_host = {path: engine.source_on_host(path) for path in paths}
+    found = tuple(path for path in paths if os.path.lexists(on_host[path]))
     mountinfo = read_mountinfo()
-    filesystems = {
-        path: filesystem_of(Path(os.path.realpath(engine.source_on_host(path))), mountinfo) for path in found
-    }
+    filesystems = {path: filesystem_of(Path(os.path.realpath(on_host[path])), mountinfo) for path in found}
     on_own_disk = tuple(path for path in found if not is_shared_filesystem(filesystems[path]))
-    empty = tuple(path for path in on_own_disk if _is_empty_directory(engine.source_on_host(path)))
+    empty = tuple(path for path in on_own_disk if _is_empty_directory(on_host[path]))
     return relay.PathsFound(paths=found, devices=engine.device_names(), on_own_disk=on_own_disk, empty=empty)
 
 

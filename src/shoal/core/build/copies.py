@@ -10,10 +10,9 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 
 from shoal.core.build.dockerfile import instructions_of
-from shoal.core.build.inputs import expanded
+from shoal.core.build.inputs import ANY_VARIABLE, expanded
 
 _FLAGS = re.compile(r"(?:--\S+\s+)*")
-_UNKNOWN_VARIABLE = re.compile(r"\$(?:\{[^}]*\}|\w+)")
 
 
 def copied_patterns(dockerfile: str, arguments: Mapping[str, str], context: str = "") -> list[str]:
@@ -29,7 +28,7 @@ def copied_patterns(dockerfile: str, arguments: Mapping[str, str], context: str 
                 elif default:
                     values[name] = expanded(default, values)
         patterns += [expanded(source, values) for source in _sources(word.upper(), rest, context)]
-    return [posixpath.normpath(_UNKNOWN_VARIABLE.sub("*", pattern).lstrip("/")) for pattern in patterns]
+    return [posixpath.normpath(ANY_VARIABLE.sub("*", pattern).lstrip("/")) for pattern in patterns]
 
 
 def _sources(word: str, rest: str, context: str) -> Iterator[str]:

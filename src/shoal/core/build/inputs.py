@@ -14,7 +14,7 @@ _OTHER_IMAGE = re.compile(r"(?:--from=|--mount=\S*\bfrom=)([^\s,]+)", re.IGNOREC
 _FETCH = re.compile(r"ADD\s+(?:--\S+\s+)*+.*(://|@|\$)", re.IGNORECASE)
 _VARIABLE = re.compile(r"\$(?:(?P<bare>\w+)|\{(?P<name>\w+)(?::-(?P<default>[^${}]*))?\})")
 _IF_SET = re.compile(r"\$\{(?P<name>\w+):\+(?P<text>[^${}]*)\}")
-_ANY_VARIABLE = re.compile(r"\$(?:\{[^}]*\}|\w+)")
+ANY_VARIABLE = re.compile(r"\$(?:\{[^}]*\}|\w+)")
 _FRONTEND = re.compile(r"^#\s*syntax\s*=\s*(\S+)", re.IGNORECASE | re.MULTILINE)
 
 
@@ -51,7 +51,7 @@ def pulled_images(dockerfile: str, arguments: Mapping[str, str]) -> list[str]:
     """Return the images for whose registries a build may need a login. Only BuildKit knows `$TARGETARCH`."""
     names = [*named_images(dockerfile, arguments), *_FRONTEND.findall(dockerfile)]
     # in `${PREFIX}python`, a variable without a value leaves a name of Docker Hub
-    return [_ANY_VARIABLE.sub("unknown", name) for name in names if not name.startswith("$") or "/" not in name]
+    return [ANY_VARIABLE.sub("unknown", name) for name in names if not name.startswith("$") or "/" not in name]
 
 
 def expanded(text: str, values: Mapping[str, str]) -> str:

@@ -23,12 +23,14 @@ from shoal.model.states import TaskState
 def for_its_node(view: SwarmView, task: Task) -> Task:
     """Return a task with what its node must know to start it."""
     is_starting = task.container is None and task.status.state < TaskState.RUNNING
-    if not is_starting or not follows_compose(view, view.revision_of(task).spec):
+    if not is_starting:
+        return task
+    spec = view.revision_of(task).spec
+    if not follows_compose(view, spec):
         return task
     before = previous_task_with_volumes(view, task)
-    is_beside = before is not None and before.node_id == task.node_id
-    inherited = inheritance(view, before, view.revision_of(task).spec) if before is not None and is_beside else {}
-    spec, last = view.revision_of(task).spec, predecessor(view, task)
+    inherited = inheritance(view, before, spec) if before is not None and before.node_id == task.node_id else {}
+    last = predecessor(view, task)
     return replace(
         task,
         follows_compose=True,

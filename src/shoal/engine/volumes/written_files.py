@@ -64,13 +64,13 @@ def move_files(source: Path, target: Path) -> None:
                 remove_tree(place)
             elif _is_directory(entry):
                 place.unlink(missing_ok=True)
-            move_entry(entry, place)
+            _move_entry(entry, place)
         sync_directory(opened)
     finally:
         os.close(descriptor)
 
 
-def move_entry(entry: Path, place: Path) -> None:
+def _move_entry(entry: Path, place: Path) -> None:
     """Rename a file or directory, also into or out of a pool. Both paths may lead through `/proc/self/fd`."""
     try:
         entry.rename(place)

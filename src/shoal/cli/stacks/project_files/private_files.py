@@ -12,10 +12,11 @@ from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
 from shoal.cli.stacks.git.view import followed
+from shoal.cli.stacks.project_files.left_out import choice_line
 from shoal.cli.stacks.project_files.scanning import OMITTED, PRIVATE
 from shoal.cli.stacks.project_files.uploads import MountContent, shown
 from shoal.cli.windows import local_path
-from shoal.compose.file_choices import KEY, OMIT, SEND
+from shoal.compose.file_choices import OMIT, SEND
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.project_files.private import is_env_file_name, may_have_file
@@ -78,5 +79,5 @@ def private_file_effects(
 def _about(kind: Kind, text: str, files: Iterable[str]) -> list[Effect]:
     """All files are in one effect, so that its line can be pasted."""
     names = sorted(map(shown, files))
-    lines = {choice: f"`{KEY}: {{{', '.join(f'{name}: {choice}' for name in names)}}}`" for choice in (SEND, OMIT)}
+    lines = {choice: choice_line(names, choice) for choice in (SEND, OMIT)}
     return [Effect(kind=kind, object_kind="file", name=", ".join(names), text=text.format_map(lines))] if names else []

@@ -69,9 +69,8 @@ def with_backups(view: SwarmView) -> list[DataItem]:
     for subject in backed_up:
         for name in subject.saved_volumes:
             places = (_place(homes, *writer, name) for writer in subject.writers)
-            savers.setdefault(next(filter(None, places), subject.node.id if subject.node else ""), []).append(
-                (name, subject)
-            )
+            node_id = next(filter(None, places), subject.node.id if subject.node else "")
+            savers.setdefault(node_id, []).append((name, subject))
     for service in view.services():
         skipped.add_those_of(service)
     found, external = {}, {service.id: until_ns for service, until_ns in saved_times(view)}

@@ -29,11 +29,11 @@ UPGRADE_PAGE = "docs/how-to/back-up-a-database.md#a-new-major-version-of-postgre
 
 def check_file_versions(view: SwarmView, spec: ServiceSpec) -> None:
     """Raises InvalidArgument."""
-    if obstacle := version_obstacle(view, spec):
+    if obstacle := _version_obstacle(view, spec):
         raise InvalidArgument(f"service {spec.name}: {obstacle}")
 
 
-def version_obstacle(view: SwarmView, spec: ServiceSpec) -> str:
+def _version_obstacle(view: SwarmView, spec: ServiceSpec) -> str:
     if not is_database_server(spec) or not is_replicated(spec) or not replicas_of(spec):
         return ""
     image, stored = container_of(spec).image, view.service_named(spec.name)

@@ -1,7 +1,7 @@
-"""The one list of all that a swarm's tasks write to, and the four facts about each entry (docs/adr/0031). Pure.
+"""The one list of all that a swarm's tasks write to, and the facts about each entry (docs/adr/0031). Pure.
 
-For example, `shop_db` writes to `shop_data`. That is on one node, is a database's and so has one writer, makes its task
-wait if the node is lost, and belongs with nothing else. Each protection covers an entry, or says why it doesn't.
+For example, `shop_db` writes to `shop_data`. That is on one node, makes its task wait if the node is lost, and belongs
+with nothing else. `kinds.py` says whether it is a database's. Each protection covers an entry, or says why it doesn't.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from functools import cached_property
 
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
-from shoal.core.data.volumes.kinds import KindDecision, VolumeKinds
 from shoal.core.data.volumes.moves.groups import User, group_among, may_be_running, users_on
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.services.data_sources import (
@@ -97,10 +96,6 @@ class Inventory:
         is_on_several = len(self._nodes_by_name.get(entry.name, ())) > 1
         return Place.EACH_NODE if is_on_several or not has_slots(entry.service.spec) else Place.ONE_NODE
 
-    def kind_of(self, entry: Entry) -> KindDecision:
-        """Only `files` allow several writers."""
-        return self._kinds.of(entry.name)
-
     def on_loss(self, entry: Entry) -> OnLoss:
         service, labels = entry.service, entry.service.spec.labels
         if entry.kind == ANONYMOUS:
@@ -138,10 +133,6 @@ class Inventory:
         for entry in (each for each in self.entries if each.node_id):
             found.setdefault(entry.name, set()).add(entry.node_id)
         return found
-
-    @cached_property
-    def _kinds(self) -> VolumeKinds:
-        return VolumeKinds(self._view)
 
     @cached_property
     def _companions(self) -> Companions:
