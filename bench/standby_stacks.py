@@ -45,7 +45,7 @@ def measure(stack_count: int, has_copies: bool) -> list[float]:
         manager, file = lab.node("m1"), Path(folder, "compose.json")
         file.write_text(json.dumps({"services": {"app": service}, "volumes": {name: {} for name in names}}))
         if has_copies:
-            manager.shoal("swarm", "update", "--standby-failover", "60s")
+            manager.shoal("swarm", "update", "--standby-failover", "12s")
         for name in ("m1", "m2"):
             manager.docker("node", "update", "--availability", "pause", name)
         first_elections, (at_start, _) = elections(lab), processor_seconds(lab)

@@ -42,7 +42,7 @@ names one that is down. An outage that this message didn't foresee gets a messag
 """
 # the page that helps with each kind of finding
 GUIDES = {
-    "[Standby copies](standby.md)": "standby",
+    "[Standby copies](standby.md)": "standby failover",
     "[Undo a release](../how-to/undo-a-release.md)": "release crashes",
     "[A deployment hangs](../how-to/troubleshoot.md#a-deployment-hangs)": "replicas update",
     "[The site is down](../how-to/troubleshoot.md#the-site-is-down)": "route",

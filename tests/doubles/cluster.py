@@ -50,7 +50,7 @@ class FakeNetwork:
 
     async def attach(self, request: SandboxRequest) -> Sandbox:
         self.attached[request.task_id] = request
-        return Sandbox(task_id=request.task_id, path="/none", addresses=("172.18.0.2/16",))
+        return Sandbox(task_id=request.task_id, path=f"/none/{request.task_id}", addresses=("172.18.0.2/16",))
 
     async def entrust(self, task_id: str, pid: int) -> None:
         """Nothing is mounted."""

@@ -14,8 +14,9 @@ from shoal.core.data.volumes.missing import MissingData
 from shoal.core.data.volumes.moves import steps
 from shoal.core.data.volumes.writers import Writers
 from shoal.core.schedule import plan
+from shoal.manager.leases import tasks as task_leases
 from shoal.manager.sessions import session
-from shoal.manager.volumes import leases, moves
+from shoal.manager.volumes import moves
 from shoal.manager.volumes.move_driver import MoveDriver
 from tests.seeds import further_seeds
 from tests.sim.cluster.volumes import RULES, run
@@ -54,8 +55,8 @@ MUTATIONS = {
     "no-row-is-lost": (MoveDriver, "_make_pass", skip_the_last_pass),
     "anonymous-volume-is-kept": (session, "plan_keeping", lambda *_: []),
     "one-node-writes": (Homes, "waits", lambda *_: False),
-    "never-two-on-shared-storage": (leases, "certain_end_ns", lambda duration_ns: duration_ns // 4),
-    "lost-task-fails-over": (leases, "is_down", lambda _node: False),
+    "never-two-on-shared-storage": (task_leases, "certain_end_ns", lambda duration_ns: duration_ns // 4),
+    "lost-task-fails-over": (task_leases, "ends_with_its_lease", lambda *_: False),
     "backup-is-of-one-moment": (StartGates, "holding", lambda *_: contextlib.nullcontext()),
     "everything-ends": (MoveDriver, "_finish", lambda self, _move: self._until(lambda _view: "never", 1e9)),
     "one-copy-remains": (MoveDriver, "_tidy", forget_to_tidy),

@@ -24,10 +24,11 @@ from shoal.model.volumes.calls import (
     OfferLeases,
 )
 from shoal.model.volumes.pool_calls import PoolCall, PromiseAge, ReadPromise
+from shoal.model.volumes.standby import LeaseTerms
 from shoal.rpc.relay import NodeEnd
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from shoal.agent.standby.lease import AskForPromise
     from shoal.agent.standby.node_standby import NodeStandby
@@ -40,7 +41,7 @@ class DataRequests:
     """Args:
     private: a directory in memory that only root can read.
     ask_for_promise: calls the manager at an address.
-    promise_age_ns: answers for this node's manager, if it has one. Raises Unavailable.
+    last_promise: answers for this node's manager, if it has one. Raises Unavailable.
     """
 
     def __init__(
@@ -49,13 +50,13 @@ class DataRequests:
         parts: NodeParts,
         private: Path,
         ask_for_promise: AskForPromise,
-        promise_age_ns: Callable[[str], int],
+        last_promise: Callable[[str], PromiseAge],
     ) -> None:
         self._engine = engine
         self._parts = parts
         self._private = private
         self._ask_for_promise = ask_for_promise
-        self._promise_age_ns = promise_age_ns
+        self._last_promise = last_promise
         self._known_moves: NodeMoves | None = None
         self._known_standby: NodeStandby | None = None
         self._has_standby = asyncio.Event()
@@ -66,10 +67,10 @@ class DataRequests:
     async def handle(self, end: NodeEnd, receive: Receive, call: DataCall) -> None:
         """Answer a request. Raises ShoalError."""
         if isinstance(call, OfferLeases | GrantLeases):
-            await handle_leases(self._parts, end, receive)
+            await handle_leases(self._parts, end, receive, lambda *lease: self._standby().grant(*lease))
             return
         if isinstance(call, ReadPromise):
-            await end.send(PromiseAge(age_ns=self._promise_age_ns(call.node_id)))
+            await end.send(self._last_promise(call.node_id))
             return
         if isinstance(call, PoolCall):
             await self._standby().handle(end, receive, call)
@@ -139,7 +140,9 @@ class DataRequests:
         return self._known_moves
 
 
-async def handle_leases(parts: NodeParts, end: NodeEnd, receive: Receive) -> None:
+async def handle_leases(
+    parts: NodeParts, end: NodeEnd, receive: Receive, grant_to_pool: Callable[[LeaseTerms, float], Awaitable[None]]
+) -> None:
     """Answer `OfferLeases`, and take the leases that follow."""
     requested_at_seconds = parts.clock.boot_seconds()
     await end.send(Done())
@@ -147,4 +150,6 @@ async def handle_leases(parts: NodeParts, end: NodeEnd, receive: Receive) -> Non
     if not isinstance(granted, GrantLeases):
         raise InvalidArgument("an offer of leases must be followed by the leases")
     await parts.gates.grant(granted.durations_ns, requested_at_seconds)
+    if granted.pool is not None:
+        await grant_to_pool(granted.pool, requested_at_seconds)
     await end.send(Done())

@@ -66,8 +66,11 @@ class TaskPool(Protocol):
     async def admit(self, task: Task, spec: ServiceSpec, container: Container) -> None:
         """Put the new volumes and folders of a created container into the pool, as far as they belong there."""
 
-    async def bind_to_lease(self, container: Container, waiting: Callable[[], None]) -> None:
-        """Wait until the pool's lease lets a container start, if it needs that. Raises ShoalError."""
+    async def await_lease(self, container: Container, waiting: Callable[[], None]) -> None:
+        """Wait until the pool's lease lets a container start, if it needs that."""
+
+    async def bind_to_lease(self, container: Container) -> None:
+        """Let a container that is about to start end with that lease. Raises ShoalError, OSError."""
 
     def has_lost_lease(self, container_id: str) -> bool:
         """Whether the pool's lease has ended a container."""

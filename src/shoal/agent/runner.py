@@ -311,6 +311,8 @@ class TaskRunner:
                 if not self._is_attached:
                     # the host may have rebooted since the container was created, which removes the namespace
                     await self._attach(self.status.host_ports)
+                if self._parts.pool is not None:
+                    await self._parts.pool.bind_to_lease(container)
                 container = await self._parts.engine.start(container.id)
         self._volumes.watch(container.id)
         if self.task.follows_compose:
@@ -491,7 +493,7 @@ class TaskRunner:
             self._set(replace(self.status, message="waits for the leader to renew the lease of its node's pool"))
 
         if self._parts.pool is not None:
-            await self._while_wanted(self._parts.pool.bind_to_lease(container, waiting))
+            await self._while_wanted(self._parts.pool.await_lease(container, waiting))
 
     async def _acquire_start_permit(self) -> None:
         """Wait until no task with its slot or data is stopping here, unless the service lets them overlap."""

@@ -336,6 +336,9 @@ class Deadlines(Protocol):
     async def kill_at(self, container_id: str, at_seconds: float) -> None:
         """Let a container run, and start, only until this time of `Clock.boot_seconds`. Raises ShoalError."""
 
+    async def end_lease(self, container_id: str) -> None:
+        """Take `kill_at` back. Raises ShoalError."""
+
 
 class Files(Protocol):
     """The files of containers."""

@@ -55,7 +55,7 @@ from shoal.model.members import MEMBERS, PRIMARIES
 from shoal.model.objects import Cluster, Node, Record, Revision, Service
 from shoal.model.states import Availability
 from shoal.model.volumes.moves import MOVES
-from shoal.model.volumes.standby import LAST_COPIES, NODE_POOLS
+from shoal.model.volumes.standby import LAST_COPIES, NODE_POOLS, PAST_FAILOVERS
 from shoal.store.store import Store
 from shoal.store.view import View
 
@@ -83,7 +83,7 @@ def _calls_for_members(value: object) -> bool:
 
 def _calls_for_leases(value: object) -> bool:
     # a task may be left of a revision whose service no longer has the label
-    return isinstance(value, Revision) and bool(FAILOVER.of(value.spec.labels))
+    return (isinstance(value, Revision) and bool(FAILOVER.of(value.spec.labels))) or _calls_for_standby(value)
 
 
 def _calls_for_standby(value: object) -> bool:
@@ -98,6 +98,10 @@ def _calls_for_last_copies(value: object) -> bool:
     return isinstance(value, Record) and value.topic == LAST_COPIES.topic
 
 
+def _calls_for_past_failovers(value: object) -> bool:
+    return isinstance(value, Record) and value.topic == PAST_FAILOVERS.topic
+
+
 def _calls_for_folders(value: object) -> bool:
     container = value.spec.task_template.container_spec if isinstance(value, Service) else None
     return container is not None and any(key.startswith(LABEL_PREFIX) for key in container.labels)
@@ -108,7 +112,7 @@ LAZY_LOOPS = {
     "members": ("shoal.manager.loops.members:MemberRecorder", (Service, Record), _calls_for_members),
     "moves": ("shoal.manager.volumes.moves:Moves", (Node, Record), _calls_for_moves),
     "backups": ("shoal.manager.backups.loop:Backups", (Service, Cluster, Record), _calls_for_backups),
-    "leases": ("shoal.manager.volumes.leases:Leases", (Revision,), _calls_for_leases),
+    "leases": ("shoal.manager.leases.loop:Leases", (Revision, Cluster, Node, Record), _calls_for_leases),
     "standby": ("shoal.manager.standby.loop:Standbys", (Cluster, Node, Record), _calls_for_standby),
     "update snapshots": (
         "shoal.manager.standby.update_snapshots:UpdateSnapshots",
@@ -116,6 +120,7 @@ LAZY_LOOPS = {
         _calls_for_standby,
     ),
     "last copies": ("shoal.manager.standby.last_copies:LastCopies", (Record,), _calls_for_last_copies),
+    "past failovers": ("shoal.manager.standby.past_failovers:PastFailovers", (Record,), _calls_for_past_failovers),
     "folders": ("shoal.manager.deployments.folders:Folders", (Service,), _calls_for_folders),
 }
 

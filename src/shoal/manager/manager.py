@@ -7,6 +7,7 @@ import contextlib
 import dataclasses
 from collections.abc import Awaitable, Callable
 from functools import partial
+from pathlib import Path
 
 import structlog
 
@@ -27,11 +28,11 @@ from shoal.manager.group.membership import MemberControl
 from shoal.manager.group.raft_transport import RaftTransport, is_refused
 from shoal.manager.group.root_change import Signer, root_rotation
 from shoal.manager.leader import RESUME_SECONDS, Leader
+from shoal.manager.leases.promises import Promises
 from shoal.manager.migrations import migrate_at_election
 from shoal.manager.sessions.remote_containers import RemoteContainers
 from shoal.manager.sessions.session import max_silence_seconds
 from shoal.manager.sessions.streams import NodeStreams
-from shoal.manager.standby.promises import Promises
 from shoal.manager.status.majority import MajorityWatch
 from shoal.manager.status.own_disk import OwnDiskAlarm
 from shoal.manager.status.task_output import read_output
@@ -86,12 +87,13 @@ class Manager:
         open_raft: OpenRaft,
         dialer: Dialer,
         hello: MemberHello,
+        promises_file: Path,
         known: tuple[ManagerAddress, ...] = (),
         external_context: ExternalContext | None = None,
         outside: ExternalCalls | None = None,
     ) -> None:
         self._clock = clock
-        self.promises = Promises(clock)
+        self.promises = Promises(clock, promises_file)
         self._ids = ids
         self._open_raft = open_raft
         self.dialer = dialer

@@ -17,6 +17,7 @@ from shoal.core.settings.service import ONE_OFF
 from shoal.core.status.failed_tasks import cause_of
 from shoal.core.status.nodes import FULL_DISKS
 from shoal.core.status.silences import SILENCES
+from shoal.lib.units import moment_text
 from shoal.model.backups import BACKUPS
 from shoal.model.base import Struct, replace
 from shoal.model.events import BACKED_UP, INCIDENT, RAN, TASK_FAILED
@@ -175,6 +176,8 @@ def _of_move(_key: str, change: Change, view: View) -> Iterator[Happening]:
     }
     if move.is_import:
         about["origin"] = "import"
+    if move.lost_from_ns:
+        about |= {"origin": "failover", "copy": moment_text(move.lost_from_ns)}
     for volume in move.volumes:
         yield Happening("volume", volume, action, about | {"name": volume}, needs_author=not move.has_ended)
 

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.core.dry_runs.nodes import drain_lines
 from shoal.dashboard.actions import ACTIONS, fill
 from shoal.model.objects import Node, Service
-from shoal.model.specs import Placement
 from shoal.model.volumes.moves import MOVES
 from tests.sim.remedies.test_waits import other_worker
-from tests.sim.standby.swarm import StandbySwarm
+from tests.sim.standby.copied import ONLY_AT_HOME, Copied
 from tests.unit.volumes.swarm import spec_of
 
 
@@ -102,8 +100,6 @@ def test_the_removal_of_no_stack_says_so(swarm):
     assert "Nothing found in stack: shpo" in dry_run(swarm, "stack rm shpo")
 
 
-def test_a_drain_waits_for_no_failover():
-    swarm = StandbySwarm(spec_of(placement=Placement(constraints=("node.hostname==n1",))))
-    swarm.copy()
-    said = drain_lines(swarm.view, swarm.view.node(swarm.home), swarm.now_ns)
-    assert said == ["Would stop db.1, which then stays down: it waits for its data."]
+def test_a_drain_waits_for_no_failover(swarm):
+    Copied(swarm, spec_of(placement=ONLY_AT_HOME))
+    assert "Would stop db.1, which then stays down: it waits for its data." in dry_run(swarm, "node drain h2")

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
-from shoal.core.data.standby.copies import needless_snapshots, sources_to_copy
-from shoal.core.data.standby.leases import awaits_failover, is_failing_over, is_recent
-from shoal.core.data.standby.pooling import due_moves, is_pooled, moves_within_node
-from shoal.core.data.volumes.moves.requests import plan_new_move
+from shoal.core.data.standby.copies import needless_snapshots
+from shoal.core.data.standby.pooling import is_pooled
 from shoal.lib.units import SECOND_NS
-from shoal.model.actions import Remove
 from shoal.model.specs import Placement
-from shoal.model.states import NodeCause, NodeState
-from shoal.model.volumes.standby import POOL_LEASES, PoolLease, PoolSnapshot
-from tests.sim.standby.swarm import StandbySwarm, in_stack, wanted_standbys
-from tests.unit.volumes.swarm import spec_of
+from shoal.model.volumes.standby import PoolSnapshot
+from tests.sim.standby.copied import Copied, in_stack
+from tests.unit.volumes.swarm import mount, spec_of
 
 HOUR_NS = 3600 * SECOND_NS
 
@@ -33,131 +31,83 @@ def test_data_with_another_protection_stays_outside_the_pool(spec):
     assert not is_pooled(spec)
 
 
-def test_each_group_of_services_restarts_once():
+def test_each_group_of_services_restarts_once(swarm):
     specs = (spec_of("db", "data"), spec_of("web", "uploads", "static"), spec_of("worker", "uploads"))
-    swarm = StandbySwarm(*(in_stack("shop", spec) for spec in specs), node_count=1)
-    assert moves_within_node(swarm.view, swarm.home, is_leaving=False) == []
-    leaving = moves_within_node(swarm.view, swarm.home, is_leaving=True)
-    swarm.set_pool(swarm.home, stacks={})
-    entering = moves_within_node(swarm.view, swarm.home, is_leaving=False)
-    assert entering == [move._replace(is_leaving=False) for move in leaving]
-    assert [(sorted(move.stacks), move.services) for move in leaving] == [
-        (["data"], ("db",)),
-        (["static", "uploads"], ("web", "worker")),
-    ]
+    Copied(swarm, *(in_stack("shop", spec) for spec in specs))
+    assert not [line for line in swarm.journal if line.startswith("-")]
+    for flag in ("--standby=false", "--standby"):
+        swarm.journal.clear()
+        said = swarm.shoal(f"swarm update {flag}")
+        assert re.findall("restart once: (.*)", said) == ["db", "web, worker"]
+        swarm.pass_seconds(90)
+        assert sorted(swarm.journal) == ["+db.1", "+web.1", "+worker.1", "-db.1", "-web.1", "-worker.1"]
 
 
-def test_the_standby_node_can_run_the_services():
-    swarm = StandbySwarm(spec_of(placement=Placement(constraints=("node.hostname!=n2",))))
-    assert {swarm.home, swarm.target()} == {"n1", "n3"}
+def test_the_standby_node_can_run_the_services(swarm):
+    assert Copied(swarm, spec_of(placement=Placement(constraints=("node.hostname!=h3",)))).standby.name == "h4"
 
 
-def test_a_standby_node_is_replaced_once_it_stays_down_or_refuses():
-    swarm = StandbySwarm(spec_of())
-    swarm.copy()
-    first = swarm.target()
-    swarm.change_standby(refused_by=first)
-    assert swarm.target() not in (first, swarm.home, "")
-    swarm.change_standby(refused_by="")
-    swarm.set_state(first, NodeState.DOWN)
-    assert swarm.target() == first
-    swarm.now_ns += 120 * SECOND_NS
-    assert swarm.target() not in (first, swarm.home, "")
+@pytest.mark.parametrize("fault", ["refuses", "is down"])
+def test_a_standby_node_is_replaced_once_it_stays_down_or_refuses(swarm, fault):
+    copied = Copied(swarm, spec_of())
+    first = copied.standby
+    if fault == "refuses":
+        first.volumes.pool.lacks_room = True
+    else:
+        first.power_off()
+        swarm.pass_seconds(40)
+        # a change of its node doesn't restart the wait
+        swarm.shoal(f"node update --label-add rack=1 {first.name}")
+        assert copied.standby is first
+    swarm.until(lambda: copied.standby is not first, 35)
 
 
-def test_a_removed_volume_stays_required_so_that_its_copy_is_kept():
-    swarm = StandbySwarm(spec_of("db", "data", "logs"))
-    swarm.copy()
-    swarm.list_volumes(swarm.home, remove=("logs",))
-    swarm.set_pool(swarm.home, stacks={"data": ""})
-    assert sources_to_copy(swarm.view, swarm.standby) == ("data", "logs")
+def test_a_removed_volume_stays_required_so_that_its_copy_is_kept(swarm):
+    copied = Copied(swarm, spec_of("db", "data", "logs"))
+    copied.lose_volume("logs")
+    assert [each["Volumes"] for each in copied.copies()] == [["data", "logs"]]
 
 
-def test_a_volume_that_no_service_mounts_any_longer_may_go():
-    swarm = StandbySwarm(spec_of("db", "data", "logs"))
-    swarm.copy()
-    swarm.update(swarm.view.service_named("db").id, lambda _spec: spec_of("db", "data"))
-    swarm.settle()
-    swarm.list_volumes(swarm.home, remove=("logs",))
-    swarm.set_pool(swarm.home, stacks={"data": ""})
-    assert sources_to_copy(swarm.view, swarm.standby) == ("data",)
-    # a host that dies before its next round is failed over once
-    swarm.set_state(swarm.home, NodeState.DOWN)
-    swarm.settle()
-    ((_, move),) = swarm.failovers()
-    swarm.apply(*plan_new_move(swarm.view, move))
-    swarm.carry_out(move)
-    assert swarm.failovers() == []
+def test_a_volume_that_no_service_mounts_any_longer_may_go(swarm):
+    copied = Copied(swarm, spec_of("db", "data", "logs"))
+    swarm.shoal(f"service update --mount-rm {mount('logs').target} db")
+    copied.lose_volume("logs")
+    assert [each["Volumes"] for each in copied.copies()] == [["data"]]
+    copied.lose_home()
+    copied.fail_over()
+    assert "no data of node h2" in copied.fail_over(fails=True)
 
 
-def test_a_copy_lasts_until_its_failover_is_done():
-    swarm = StandbySwarm(spec_of("db", "data", "logs"))
-    swarm.copy()
-    standby = swarm.standby
-    swarm.set_state(swarm.home, NodeState.DOWN)
-    swarm.settle()
-    assert standby.key in wanted_standbys(swarm.view, swarm.now_ns)
-    ((_, move),) = swarm.failovers()
-    swarm.apply(*plan_new_move(swarm.view, move))
-    assert is_failing_over(swarm.view, swarm.home)
-    assert "being restored" in swarm.failovers()[0].plan.obstacle
-    swarm.carry_out(move)
-    assert swarm.places() == [standby.standby_id]
-    assert standby.key not in wanted_standbys(swarm.view, swarm.now_ns)
+def test_a_copy_lasts_until_its_failover_is_done(swarm):
+    copied = Copied(swarm, spec_of("db", "data", "logs"))
+    standby = copied.standby
+    copied.lose_home()
+    assert copied.standby is standby
+    swarm.shoal("node failover --detach --accept-losses h2")
+    assert "being restored" in copied.failovers()[0][1]
+    swarm.pass_seconds(20)
+    assert swarm.places("db") == [standby]
+    assert [each["Node"] for each in copied.copies()] == [standby.name]
 
 
-def test_a_folder_leaves_the_pool_of_a_host_that_was_failed_over():
-    swarm = StandbySwarm(spec_of("db", "data", "/srv/media", labels={"home": "n1", "own-folders": "all"}))
-    swarm.copy()
-    assert due_moves(swarm.view, swarm.home) == []
-    swarm.set_state(swarm.home, NodeState.DOWN)
-    swarm.settle()
-    ((_, move),) = swarm.failovers()
-    swarm.apply(*plan_new_move(swarm.view, move))
-    swarm.carry_out(move)
-    swarm.set_state(swarm.home, NodeState.READY)
-    swarm.settle()
-    assert due_moves(swarm.view, swarm.home) == [({"/srv/media": ""}, (), True)]
-    swarm.set_pool(swarm.home, stacks={"data": ""})
-    assert due_moves(swarm.view, swarm.home) == []
+def test_a_folder_leaves_the_pool_of_a_host_that_was_failed_over(swarm):
+    copied = Copied(swarm, spec_of("db", "data", "/srv/media", labels={"own-folders": "all"}))
+    pool = copied.home.volumes.pool
+    assert pool.stacks.keys() == {"data", "/srv/media"}
+    copied.lose_home()
+    copied.fail_over()
+    swarm.switch_on(copied.home)
+    swarm.until(lambda: pool.stacks.keys() == {"data"}, 30)
 
 
-def test_the_copy_of_a_removed_node_stays_for_a_week():
-    swarm = StandbySwarm(spec_of())
-    swarm.copy()
-    swarm.apply(Remove(kind="node", id=swarm.home))
-    swarm.settle()
-    (orphan,) = wanted_standbys(swarm.view, swarm.now_ns).values()
-    swarm.change_standby(orphaned_at_ns=orphan.orphaned_at_ns)
-    assert wanted_standbys(swarm.view, swarm.now_ns + 167 * HOUR_NS)
-    assert not wanted_standbys(swarm.view, swarm.now_ns + 169 * HOUR_NS)
-
-
-def test_stacks_that_share_a_volume_fail_over_together():
-    swarm = StandbySwarm(in_stack("a", spec_of("db", "data", "shared")), in_stack("b", spec_of("web", "own", "shared")))
-    assert swarm.places("web") == [swarm.home]
-    swarm.copy()
-    swarm.set_state(swarm.home, NodeState.DOWN)
-    ((_, move),) = swarm.failovers()
-    assert move.volumes == ("data", "own", "shared")
-
-
-def test_only_a_lost_node_with_a_lease_is_failed_over_by_itself():
-    swarm = StandbySwarm(spec_of())
-    swarm.set_labels(standby_failover="60s")
-    swarm.copy()
-
-    def is_due() -> bool:
-        return awaits_failover(swarm.view, swarm.node(swarm.home), swarm.now_ns)
-
-    swarm.set_state(swarm.home, NodeState.DOWN)
-    assert not is_due()
-    swarm.apply(POOL_LEASES.put(swarm.view, swarm.home, PoolLease(duration_ns=60 * SECOND_NS)))
-    assert is_due()
-    assert is_recent(swarm.node(swarm.home), swarm.now_ns - 15 * SECOND_NS)
-    assert not is_recent(swarm.node(swarm.home), swarm.now_ns - HOUR_NS)
-    swarm.set_state(swarm.home, NodeState.DOWN, NodeCause.STOPPED)
-    assert not is_due()
+def test_stacks_that_share_a_volume_fail_over_together(swarm):
+    copied = Copied(
+        swarm,
+        in_stack("a", spec_of("db", "data", "shared")),
+        in_stack("b", spec_of("web", "own", mount("shared", read_only=True))),
+    )
+    copied.lose_home()
+    assert copied.failovers() == [(["data", "own", "shared"], "")]
 
 
 def test_each_snapshot_before_an_update_is_kept_for_a_day():

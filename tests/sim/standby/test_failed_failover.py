@@ -2,27 +2,24 @@
 
 from __future__ import annotations
 
-import pytest
-
-from shoal.core.status.moves import move_findings
-from shoal.model.base import replace
-from shoal.model.objects import node_name
-from shoal.model.states import NodeState
-from shoal.model.volumes.moves import MOVES, Phase
-from tests.sim.standby.swarm import StandbySwarm
+from shoal.errors import Conflict
+from tests.sim.cluster.light.pool import Pool
+from tests.sim.standby.copied import Copied
 from tests.unit.volumes.swarm import spec_of
 
 
-@pytest.mark.parametrize("state", [NodeState.DOWN, NodeState.READY])
-def test_the_remedy_is_a_failover_while_the_source_is_down(state):
-    swarm = StandbySwarm(spec_of())
-    swarm.copy()
-    swarm.set_state(swarm.home, NodeState.DOWN)
-    ((_, move),) = swarm.failovers()
-    failed = replace(move, phase=Phase.FAILED, error="no space", ended_at_ns=swarm.now_ns)
-    swarm.apply(MOVES.put(swarm.view, move.id, failed))
-    swarm.set_state(swarm.home, state)
-    (finding,) = move_findings(swarm.view, swarm.now_ns)
-    failover = f"shoal node failover {node_name(swarm.node(swarm.home), swarm.home)}"
-    assert (failover in repr(finding)) == (state == NodeState.DOWN)
-    assert ("shoal volume restore" in repr(finding)) == (state == NodeState.READY)
+def test_the_remedy_is_a_failover_while_the_source_is_down(swarm, monkeypatch):
+    async def refuse(*_):
+        raise Conflict("no space")
+
+    def remedy():
+        return next(each.remedy for each in swarm.findings() if each.cause == "failed-transfer")
+
+    copied = Copied(swarm, spec_of())
+    copied.lose_home()
+    monkeypatch.setattr(Pool, "_clone_snapshot", refuse)
+    copied.fail_over(fails=True)
+    assert "shoal node failover h2" in remedy()
+    assert "lost-writes" not in {each.cause for each in swarm.findings()}
+    swarm.switch_on(copied.home)
+    swarm.until(lambda: "shoal volume restore" in remedy(), 30)

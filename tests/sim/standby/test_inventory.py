@@ -7,19 +7,20 @@ import pytest
 from shoal.core.data.backups.gaps import OPTED_OUT, unprotected_findings, with_backups
 from shoal.core.data.backups.subjects import subjects
 from shoal.core.data.standby.findings import standby_findings
-from shoal.core.data.standby.pooling import is_pooled, pool_of
+from shoal.core.data.standby.pooling import is_pooled, pool_of, yet_to_enter_pool
 from shoal.core.data.volumes.inventory import Inventory, OnLoss, Place
 from shoal.core.data.volumes.moves.groups import group_of
 from shoal.core.data.volumes.moves.obstacles import placement_obstacle
 from shoal.core.data.volumes.only_copies import only_copies
 from shoal.core.services.data_sources import is_part_of
+from shoal.model.actions import Replace
 from shoal.model.base import replace
 from shoal.model.containers.spec import BindOptions, Driver, Mount, VolumeOptions
 from shoal.model.volumes.records import NODE_STAMPS
 from shoal.model.volumes.stamps import NodeStamps, Stamp
+from shoal.model.volumes.standby import NODE_POOLS, NodePool
 from tests.seeds import further_seeds
-from tests.sim.standby.swarm import StandbySwarm
-from tests.unit.volumes.swarm import spec_of
+from tests.unit.volumes.swarm import DataSwarm, spec_of
 
 
 def volume(name, **options):
@@ -53,9 +54,11 @@ def random_swarm(seed):
         mounts = [replace(each, read_only=chance.random() < 0.2) for each in chance.sample(MOUNTS, 2)]
         replicas = chance.choice([1, 1, 2, None])
         specs.append(spec_of(f"s{number}", *mounts, replicas=replicas, labels=chance.choice(LABELS)))
-    swarm = StandbySwarm(*specs)
-    swarm.set_labels(standby="true", backup_repository="backups")
+    swarm = DataSwarm(*specs)
+    cluster, labels = swarm.view.cluster(), {"shoal.standby": "true", "shoal.backup.repository": "backups"}
+    swarm.apply(Replace(object=replace(cluster, spec=replace(cluster.spec, labels=labels))))
     for node in list(swarm.view.nodes()):
+        swarm.apply(NODE_POOLS.put(swarm.view, node.id, NodePool(stacks=yet_to_enter_pool(swarm.view, node.id))))
         writers = {}
         for entry in (each for each in Inventory(swarm.view).entries if each.node_id == node.id):
             writers.setdefault(entry.name, []).append(entry.service.id)

@@ -8,8 +8,6 @@ from hypothesis import strategies as st
 from shoal.core.data.standby import space
 from shoal.core.data.standby.space import Content, PoolSpace
 from shoal.model.volumes.standby import PoolSnapshot
-from tests.sim.standby.swarm import StandbySwarm
-from tests.unit.volumes.swarm import spec_of
 
 MIB, GIB = 1 << 20, 1 << 30
 SIZES = st.integers(0, 4 * GIB) | st.integers(0, 400 * GIB)
@@ -132,10 +130,3 @@ def test_the_watch_only_hurries_where_writers_could_outrun_it():
     assert space.pause_seconds(pool(15 * GIB, 30 * GIB)) == space.MAX_PAUSE_SECONDS
     assert space.pause_seconds(pool(400 * MIB, 30 * GIB, content=Content.NOTHING)) == space.MAX_PAUSE_SECONDS
     assert space.pause_seconds(pool(400 * MIB, GIB)) == space.MIN_PAUSE_SECONDS
-
-
-def test_a_subvolume_is_named_as_data_without_a_copy():
-    swarm = StandbySwarm(spec_of())
-    swarm.copy()
-    swarm.set_pool(swarm.home, with_subvolumes=("data",))
-    assert "has made a subvolume" in swarm.findings()["no-standby"]

@@ -24,6 +24,7 @@ from tests.doubles.monitoring import FakeDisk
 from tests.sim.cluster.light.floating_address import FloatingAddress
 from tests.sim.cluster.light.host import LightHost
 from tests.sim.cluster.light.leases import LeaseKeeper
+from tests.sim.cluster.light.pool import lease_end_file
 from tests.sim.cluster.light.volumes import Volumes
 
 if TYPE_CHECKING:
@@ -91,6 +92,10 @@ class Host(LightHost):
 
     def __repr__(self) -> str:
         return self.name
+
+    def power_off(self) -> None:
+        super().power_off()
+        lease_end_file(self).unlink(missing_ok=True)
 
     def describe(self, trust: NodeDescription) -> NodeDescription:
         return replace(super().describe(trust), **self.described)

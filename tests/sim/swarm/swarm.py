@@ -75,6 +75,9 @@ class Swarm:
         """Ask the API."""
         return Client().get(path)
 
+    def post(self, path: str, **query: Any) -> Any:
+        return Client().post(path, query=query)
+
     # -- time
 
     def pass_seconds(self, seconds: float) -> None:
@@ -247,6 +250,7 @@ def running_swarm() -> Iterator[Swarm]:
         swarm.apply(Replace(object=replace(swarm.store.view.cluster(), root_ca=root)))
         swarm.pass_seconds(3)
         with pytest.MonkeyPatch.context() as patches:
+            world.fences.install(patches)
             patches.setattr(Client, "_send", Api(world).send)
             # how long git takes to exit must not decide how much simulated time passes
             patches.setattr("subprocess.time", SimpleNamespace(sleep=time.sleep))

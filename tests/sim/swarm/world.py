@@ -15,6 +15,7 @@ from tests.sim.cluster.judge import Judge
 from tests.sim.cluster.light.leadership import Leadership, Term
 from tests.sim.cluster.light.volumes import Repository
 from tests.sim.cluster.network import Network
+from tests.sim.swarm.fences import Fences
 from tests.sim.swarm.host import Host
 from tests.sim.swarm.internet import Registry, Webhooks
 from tests.sim.swarm.visitor import request_page
@@ -51,6 +52,7 @@ class World:
         self.network = Network(self.loop, random.Random(f"network {self.seed}"))
         self.judge, self.witness = Judge(self.loop), Journal()
         self.repository, self.webhooks = Repository(), Webhooks()
+        self.fences = Fences(self.loop)
         self.hosts: list[Host] = []
         self.leadership = Leadership(self.network, self.judge, self.hosts, random.Random(self.seed))
         self.leadership.outside = ExternalCalls(

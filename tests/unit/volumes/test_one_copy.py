@@ -200,5 +200,5 @@ def test_an_application_may_fail_while_the_same_drain_moves_its_database(labels,
     swarm.pass_seconds(5)
     swarm.finish(swarm.running("s-app")[0])
     swarm.pass_seconds(1)
-    (move,) = (each for each in MOVES.all(swarm.view).values() if each.volumes == ("uploads",))
+    (move,) = (each for each in MOVES.all(swarm.view).values() if "uploads" in each.volumes)
     assert bool(restart_error(swarm.view, move)) == is_error

@@ -50,6 +50,8 @@ class NodeArchives:
         try:
             if isinstance(call, calls.UnpackArchive):
                 warning = await self._unpack(call)
+            elif call.set_aside_at_ns:
+                await self._pack_set_aside(call)
             else:
                 await self._pack(call)
         except OSError as error:
@@ -85,6 +87,19 @@ class NodeArchives:
         if not isinstance(piece := await self._receive(), calls.CopyPiece):
             raise InvalidArgument("only the pieces of an archive can be unpacked")
         return piece.data
+
+    async def _pack_set_aside(self, call: calls.PackArchive) -> None:
+        staging_area = self._places.staging_area
+        if is_folder(call.volume):
+            source = HostFolders(staging_area).old_place(call.volume, call.set_aside_at_ns)
+        else:
+            source = staging_area.replaced_place(copy_name(call.volume), call.set_aside_at_ns) / DATA
+        if not await asyncio.to_thread(source.is_dir):
+            raise NotFound(
+                f"{socket.gethostname()} no longer has that data of {call.volume}: it was removed, or used again"
+            )
+        staging_area.pool.require(source)
+        await self._send(await pack_volume(source, self._send, may_change=False), max_unacknowledged=0)
 
     async def _pack(self, call: calls.PackArchive) -> None:
         names, places = [call.volume], self._places

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
+import os
 import socket
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
@@ -11,8 +13,9 @@ from pathlib import Path
 import structlog
 
 from shoal.agent.node_parts import NodeParts
+from shoal.agent.standby import fence_handover
 from shoal.agent.standby.copies import StandbyCopies
-from shoal.agent.standby.lease import AskForPromise, NodeLease
+from shoal.agent.standby.lease import AskForPromise, LeaseFiles, NodeLease
 from shoal.agent.standby.pooling import Pooling, new_sources
 from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.staging import StagedCopies
@@ -20,7 +23,7 @@ from shoal.core.data.standby.pooling import is_pooled
 from shoal.core.data.standby.space import growth_bytes, room_to_leave_bytes
 from shoal.core.services.stack import stack_label
 from shoal.engine.engine import RuncEngine
-from shoal.engine.pool_places import LIVE
+from shoal.engine.pool_places import LIVE, stub_entry
 from shoal.engine.volumes.pool.pool_file import PoolFile, run
 from shoal.engine.volumes.pool.snapshots import PoolSnapshots
 from shoal.engine.volumes.pool.usage import measure_pool, size_of_trees
@@ -29,6 +32,7 @@ from shoal.engine.volumes.transfer.staging import SPARE_BYTES
 from shoal.errors import Conflict, InvalidArgument, ShoalError
 from shoal.language.texts import size_text
 from shoal.lib.disk import set_aside
+from shoal.lib.disk_space import shortage
 from shoal.lib.supervise import cancel_and_wait, log_failure, supervise
 from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.base import Done
@@ -36,7 +40,7 @@ from shoal.model.containers.container import Container
 from shoal.model.objects import Task
 from shoal.model.specs import ServiceSpec
 from shoal.model.volumes import calls, pool_calls
-from shoal.model.volumes.standby import NodePool
+from shoal.model.volumes.standby import LeaseTerms, NodePool
 from shoal.rpc.relay import NodeEnd
 
 _log = structlog.get_logger(__name__)
@@ -50,12 +54,15 @@ class NodeStandby:
     ) -> None:
         self._engine = engine
         self._parts = parts
+        self._staged = staged
         self._places = engine.volumes.pool
         self._file = PoolFile(self._places)
         self._snapshots = PoolSnapshots(self._places)
         self._pooling = Pooling(engine, parts, staged)
         self._copies = StandbyCopies(engine, parts, staged, self._pooling)
-        self._lease = NodeLease(engine, parts.clock, self._pooling, private, ask)
+        files = self._lease_files = LeaseFiles(terms=self._places.root / "lease.json", end=private / "pool-lease.json")
+        fence_handover.take_over(files.end)
+        self._lease = NodeLease(engine, parts.clock, self._pooling.entries, files, ask)
         self._is_wanted = True
         self._tending = asyncio.Lock()
         self._tidying: asyncio.Task[None] | None = None
@@ -65,6 +72,9 @@ class NodeStandby:
         try:
             await supervise("lease of the pool", self._lease.run)
         finally:
+            if paths := await self._lease.fenced_namespaces():
+                with contextlib.suppress(OSError):
+                    fence_handover.leave_behind(paths, self._lease_files.end, self._lease.left_seconds())
             await cancel_and_wait(self._tidying, self._watching)
 
     # -- for tasks and backups
@@ -87,8 +97,11 @@ class NodeStandby:
         except (ShoalError, OSError) as error:
             _log.warning("the pool can't grow before a task starts", reason=str(error))
 
-    async def bind_to_lease(self, container: Container, waiting: Callable[[], None]) -> None:
-        await self._lease.bind(container, waiting)
+    async def await_lease(self, container: Container, waiting: Callable[[], None]) -> None:
+        await self._lease.await_lease(container, waiting)
+
+    async def bind_to_lease(self, container: Container) -> None:
+        await self._lease.bind(container)
 
     def has_lost_lease(self, container_id: str) -> bool:
         return self._lease.has_ended(container_id)
@@ -126,6 +139,13 @@ class NodeStandby:
                     await self._copies.send(end, receive, call)
             else:
                 await end.send(await self._answer(end, receive, call) or Done())
+        except OSError as error:
+            raise ShoalError(f"on {socket.gethostname()}: {error}") from None
+
+    async def grant(self, terms: LeaseTerms, requested_at_seconds: float) -> None:
+        """Take the leader's renewal of the lease. Raises ShoalError."""
+        try:
+            await uninterrupted(self._lease.grant(terms, requested_at_seconds))
         except OSError as error:
             raise ShoalError(f"on {socket.gethostname()}: {error}") from None
 
@@ -197,24 +217,42 @@ class NodeStandby:
         granted = await receive()
         if not isinstance(granted, pool_calls.GrantPoolLease):
             raise InvalidArgument("an offer of a lease must be followed by the lease")
-        await uninterrupted(self._lease.grant(granted.terms, requested_at_seconds))
+        await self.grant(granted.terms, requested_at_seconds)
 
     async def _tend(self, call: pool_calls.TendPool) -> pool_calls.PoolFound:
         async with self._tending:
             self._is_wanted = call.is_wanted
+            has_lease = bool(self._lease.terms.duration_ns)
             try:
+                await in_own_thread(self._refuse_dead_pool, call.needed)
                 if call.is_wanted and not self._places.exists:
                     await uninterrupted(in_own_thread(self._file.create))
                     await self._watch_new_pool()
                 elif not self._places.is_mounted:
                     await uninterrupted(in_own_thread(self._file.open))
             except (ShoalError, OSError) as error:
-                return pool_calls.PoolFound(
-                    pool=NodePool(error=str(error)), has_lease=bool(self._lease.terms.duration_ns)
-                )
+                is_dead = bool(call.needed) and not await in_own_thread(self._lacks_space)
+                return pool_calls.PoolFound(pool=NodePool(error=str(error), is_dead=is_dead), has_lease=has_lease)
             if self._places.exists and (self._tidying is None or self._tidying.done()):
                 self._tidying = asyncio.create_task(self._tidy(call), name="tidying the pool")
             return await in_own_thread(self._report)
+
+    def _refuse_dead_pool(self, needed: Collection[str]) -> None:
+        """No new pool hides the loss of one while services wait for its data. Blocking."""
+        places = self._places
+        # btrfs turns read-only once it has failed to write its metadata
+        if places.is_mounted and os.statvfs(places.mount).f_flag & os.ST_RDONLY:
+            raise Conflict("it has turned read-only after an error of its disk: see the kernel's log, and reboot")
+        if places.exists:
+            return
+        if places.is_mounted:
+            raise Conflict(f"its file {places.image} was deleted, and the data ends with the next reboot")
+        volumes = {volume.name: volume.mountpoint for volume in self._engine.volumes.local()}
+        if any(stub_entry(Path(volumes.get(source, source))) for source in needed):
+            raise Conflict(f"its file {places.image} is gone")
+
+    def _lacks_space(self) -> bool:
+        return shortage(str(self._places.data_root)) in (errno.ENOSPC, errno.EDQUOT)
 
     async def _watch_new_pool(self) -> None:
         """The daemon's own watch only finds it after seconds, and takes over when this one ends."""
@@ -260,6 +298,7 @@ class NodeStandby:
             stacks=self._pooling.stacks(),
             is_short_of_space=self._file.space().is_short,
             with_subvolumes=self._with_subvolumes(),
+            replaced=tuple(sorted({path.name for path, _ in self._staged.staging_area.replaced_copies()})),
             unchanged_files=self._engine.ledgers.unchanged_files(),
         )
         return pool_calls.PoolFound(pool=pool, snapshots=self._copies.list(), has_lease=has_lease)

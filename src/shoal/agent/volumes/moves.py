@@ -90,12 +90,20 @@ class NodeMoves:
             case calls.DiscardCopies():
                 self._has_links.pop(call.move_id, None)
                 await uninterrupted(self._switch.discard(call))
+            case _:
+                return await self._handle_removal(call)
+        return None
+
+    async def _handle_removal(self, call: calls.DataCall) -> calls.DataResponse | None:
+        match call:
             case calls.RemoveVolumes():
                 await self._remove(call.volumes)
             case calls.RemoveCopies():
                 return calls.CopiesRemoved(
                     count=await in_own_thread(self.places.staging_area.remove_copies, call.volumes)
                 )
+            case calls.RemoveOutdated():
+                await uninterrupted(self._remove_outdated(call))
             case calls.RetireVolumes():
                 await uninterrupted(self._switch.retire(call.volumes))
                 self._passes = {name: each for name, each in self._passes.items() if name not in call.volumes}
@@ -110,6 +118,20 @@ class NodeMoves:
         for name in names:
             with contextlib.suppress(NotFound):
                 await self._engine.volumes.remove(name)
+
+    async def _remove_outdated(self, call: calls.RemoveOutdated) -> None:
+        in_use = [each for each in users(self._engine, call.in_place) if each.state.pid]
+        if in_use:
+            raise Conflict(f"container {in_use[0].config.name} uses it")
+        await self._remove(tuple(name for name in call.in_place if not is_folder(name)))
+        for source in call.sources:
+            if is_folder(source):
+                places = [self._folders.old_place(source, call.set_aside_at_ns)]
+                places += [Path(source)] if source in call.in_place else []
+                for place in places:
+                    await in_own_thread(self._folders.remove_outdated, place)
+            else:
+                await in_own_thread(self.places.staging_area.remove_replaced, source, call.set_aside_at_ns)
 
     def _survey(self, call: calls.SurveyVolumes) -> calls.VolumesFound:
         local = self._engine.volumes.local()
@@ -141,7 +163,7 @@ class NodeMoves:
         if not call.is_import and not call.is_from_pool:
             require("restic" if call.is_restore else "rsync")
         for name in {each.name for each in self._engine.volumes.local()}.intersection(call.volumes):
-            if not call.is_restore:
+            if not call.is_restore and name not in call.outdated:
                 raise Conflict(f"{socket.gethostname()} has a volume {name} already: {removal_advice(name)}")
             if folder := folder_of(self._engine, name):
                 await in_own_thread(self._folders.check_replaceable, folder)
@@ -149,8 +171,9 @@ class NodeMoves:
                 plain_volume(self._engine, name)
             refuse_standalone_users([each for each in users(self._engine, (name,)) if each.state.pid])
         for path in filter(is_folder, call.volumes):
+            must_be_empty = not call.is_restore and path not in call.outdated
             check = partial(
-                self._folders.check_replaceable, must_be_empty=not call.is_restore, allows_files=not call.is_import
+                self._folders.check_replaceable, must_be_empty=must_be_empty, allows_files=not call.is_import
             )
             await in_own_thread(check, path)
             refuse_standalone_users([each for each in users(self._engine, (path,)) if each.state.pid])

@@ -54,7 +54,7 @@ class VolumeSwitch:
             try:
                 if due:
                     await self._prepare(due, call)
-                    old_places = {name: await self._place_for_old(name, call.replaces) for name in due}
+                    old_places = {name: await self._place_for_replaced(name, call) for name in due}
                     await asyncio.to_thread(self._staging_area.begin_switch, call.move_id, old_places)
                 for name in due:
                     await self._replace(name, old_places[name], call)
@@ -103,12 +103,12 @@ class VolumeSwitch:
             self._refuse_if_open(name)
             is_file = await asyncio.to_thread((copy / DATA).is_file)
             # a file never takes the place of a folder with data
-            must_be_empty = not call.replaces or (is_file and await asyncio.to_thread(Path(folder).is_dir))
+            must_be_empty = not _replaces(call, name) or (is_file and await asyncio.to_thread(Path(folder).is_dir))
             check = partial(self._folders.check_replaceable, must_be_empty=must_be_empty, allows_files=is_file)
             await in_own_thread(check, folder)
             await in_own_thread(self._folders.replace_with, copy / DATA, folder, call.move_id, old)
         else:
-            await self._engine.volumes.replace_with(copy, old if call.replaces else None)
+            await self._engine.volumes.replace_with(copy, old if _replaces(call, name) else None)
 
     async def _put_back(self, name: str, old: Path, move_id: str) -> None:
         """Undo as much of `_replace` as was done. It only renames, since the disk may be full."""
@@ -149,12 +149,24 @@ class VolumeSwitch:
             return volume is not None and Path(volume.mountpoint).with_name(ORIGIN_FILE).read_text() == move_id
         return False
 
-    async def _place_for_old(self, name: str, is_replaced: bool = False) -> Path:
-        now_ns, staging_area = self._parts.clock.now_ns(), self._staging_area
+    async def _place_for_replaced(self, name: str, call: calls.AdoptCopies) -> Path:
+        at_ns = call.outdated.get(name, 0)
+        # an earlier attempt may have used that place
+        is_taken = not is_folder(name) and await asyncio.to_thread(
+            self._staging_area.replaced_place(name, at_ns).exists
+        )
+        return await self._place_for_old(name, _replaces(call, name), 0 if is_taken else at_ns)
+
+    async def _place_for_old(self, name: str, is_replaced: bool = False, at_ns: int = 0) -> Path:
+        now_ns, staging_area = at_ns or self._parts.clock.now_ns(), self._staging_area
         if is_folder(name) or (is_replaced and folder_of(self._engine, name)):
             return await asyncio.to_thread(self._folders.place_for_old, folder_of(self._engine, name), now_ns)
         choose = staging_area.place_for_replaced if is_replaced else staging_area.place_for_old
         return await asyncio.to_thread(choose, name, now_ns)
+
+
+def _replaces(call: calls.AdoptCopies, name: str) -> bool:
+    return call.replaces or name in call.outdated
 
 
 def _settle_single_file(copy: Path) -> bool:

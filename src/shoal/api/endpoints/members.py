@@ -10,6 +10,8 @@ from shoal.api.routing import Route, Scope
 from shoal.api.views.task import shown_texts
 from shoal.core.cluster.restarts import plan_grant
 from shoal.core.data.standby.findings import Protection, protection_of
+from shoal.core.data.standby.leases import unprepared_for_restart
+from shoal.core.data.volumes.moves.groups import Groups
 from shoal.core.floating_address.job import holder_of
 from shoal.core.members.primary import primary_of
 from shoal.core.members.quorum import has_majority, has_members, ready_members, reason_to_keep_any
@@ -46,6 +48,7 @@ def _members_view(view: View, service: Service) -> Json:
 
 async def failures(request: web.Request) -> web.Response:
     view = await read_view(request)
+    groups = Groups(view)
     holder_id, now_ns = holder_of(view).node_id, require_manager(request).store.clock.now_ns()
     return json_response(
         [
@@ -61,7 +64,7 @@ async def failures(request: web.Request) -> web.Response:
                         "Service": item.service.spec.name,
                         "Data": item.name,
                         "LastBackup": format_time(item.saved_at_ns) if item.saved_at_ns else None,
-                        "Standby": _protection_view(protection_of(view, item.name, item.node_id, now_ns)),
+                        "Standby": _protection_view(protection_of(view, groups, item.name, item.node_id, now_ns)),
                     }
                     for item in each.loses
                 ],
@@ -79,6 +82,7 @@ def _protection_view(protection: Protection | None) -> Json | None:
         "LostSeconds": round(protection.lost_ns / SECOND_NS),
         "Obstacle": protection.obstacle,
         "IsAutomatic": protection.is_automatic,
+        "WhyManual": protection.why_manual,
     }
 
 
@@ -92,6 +96,7 @@ async def prepare_restart(request: web.Request) -> web.Response:
         reason = "the floating address moves to another node"
     if not reason and not flag(request, "reboot"):
         await grant_restart(request)
+        reason = unprepared_for_restart(require_manager(request).store.view)
     return json_response({"WaitsFor": reason})
 
 

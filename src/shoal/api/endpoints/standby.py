@@ -10,6 +10,7 @@ from shoal.api.routing import Route, Scope
 from shoal.core.data.standby.failover import data_without_copy, loss_of, parts_of
 from shoal.core.data.standby.last_copies import check_turning_off
 from shoal.core.data.standby.pooling import is_standby_on, moves_within_node
+from shoal.core.data.volumes.moves.groups import Groups
 from shoal.lib.json_types import Json
 from shoal.lib.supervise import gather
 from shoal.lib.units import format_time
@@ -25,7 +26,7 @@ async def list_copies(request: web.Request) -> web.Response:
     """Return the standby copies with their moments, and the nodes that have yet to make their pool."""
     view, work = await read_view(request), require_manager(request).leader.data_work
     now_ns, pools = work.store.clock.now_ns(), NODE_POOLS.all(view)
-    copies = []
+    copies, groups = [], Groups(view)
     for key, standby in sorted(STANDBYS.all(view).items()):
         at_ns = work.standby_times_ns.get(key, standby.behind_since_ns)
         copies.append(
@@ -38,7 +39,9 @@ async def list_copies(request: web.Request) -> web.Response:
                 "Time": format_time(at_ns) if at_ns else None,
                 "AgeSeconds": round((now_ns - at_ns) / 1e9, 1) if at_ns else None,
                 "Error": standby.error,
-                "Obstacle": "; ".join(filter(None, (part.hindrance for part in parts_of(view, standby, now_ns)))),
+                "Obstacle": "; ".join(
+                    filter(None, (part.hindrance for part in parts_of(view, groups, standby, now_ns)))
+                ),
             }
         )
     ready = (node for node in view.nodes() if node.status.state == NodeState.READY)
@@ -73,7 +76,7 @@ async def fail_over(request: web.Request) -> web.Response:
 
     view, work = await read_view(request), require_manager(request).leader.data_work
     node_id, is_dry_run = lost_node_id(view, request.match_info["id"]), flag(request, "dryRun")
-    plans = await begin_failovers(work, node_id, lambda _view, _plan: not is_dry_run, actor_of(request))
+    plans = await begin_failovers(work, node_id, is_dry_run=is_dry_run, actor=actor_of(request))
     hostname = next((each.hostname for each in STANDBYS.all(view).values() if each.node_id == node_id), node_id)
     return json_response(
         {

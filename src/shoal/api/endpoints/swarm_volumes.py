@@ -129,14 +129,21 @@ async def export(request: web.Request) -> web.StreamResponse:
     if consistency not in ("", STOP, PAUSE, LIVE):
         raise InvalidArgument(f'--consistency "{consistency}": use {STOP}, {PAUSE} or {LIVE}')
     as_is = flag(request, "as-is")
-    node_id = archives.node_to_export(work.store.view, name, request.query.get("node", ""), as_is)
-    consistency = archives.consistency_to_export(work.store.view, name, node_id, consistency)
+    if failover := request.query.get("failover"):
+        as_is, (node_id, set_aside_at_ns) = True, archives.data_left_by_failover(work.store.view, name, failover)
+    else:
+        node_id, set_aside_at_ns = (
+            archives.node_to_export(work.store.view, name, request.query.get("node", ""), as_is),
+            0,
+        )
+    if not set_aside_at_ns:
+        consistency = archives.consistency_to_export(work.store.view, name, node_id, consistency)
     response = web.StreamResponse(headers={"Content-Type": MULTIPLEXED})
     await response.prepare(request)
 
     async def send() -> None:
         try:
-            async with aclosing(archives.export(work, name, node_id, consistency, as_is)) as items:
+            async with aclosing(archives.export(work, name, node_id, consistency, as_is, set_aside_at_ns)) as items:
                 async for item in items:
                     await response.write(
                         frame("stdout", item)

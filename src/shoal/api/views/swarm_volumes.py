@@ -60,6 +60,7 @@ def move_view(view: View, move: Move, progress: Progress | None) -> Json:
         "Target": node_name(view.node(move.target_id), move.target_id),
         "Snapshots": move.snapshots,
         "Imported": move.is_import,
+        "FailedOver": bool(move.lost_from_ns),
         "StartedAt": _time(move.started_at_ns),
         "Cancelled": move.is_cancelled,
         "Phase": str(move.phase),

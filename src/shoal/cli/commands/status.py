@@ -114,7 +114,7 @@ def _loss_text(host: Json) -> str:
         lines.append(f"service {first} stops: {reason}" + (f" (also {', '.join(others)})" if others else ""))
     # several services may write to one volume
     for each in {each["Data"]: each for each in host["Loses"]}.values():
-        lines.append(f"{each['Data']} of service {each['Service']} {_fate_of_data(each)}")
+        lines.append(f"{each['Data']} of service {each['Service']} {_fate_of_data(each, host['CostsMajority'])}")
     if host.get("StrandsVisitors"):
         lines = lines or ["all services go on, and no data is lost"]
         lines.append("visitors whom DNS sends there get no answer: no floating address would move to another node")
@@ -122,10 +122,14 @@ def _loss_text(host: Json) -> str:
     return "\n".join(f"  {name}: {line}" for line in lines or ["everything goes on, and no data is lost"])
 
 
-def _fate_of_data(item: Json) -> str:
+def _fate_of_data(item: Json, costs_majority: bool) -> str:
     standby = item.get("Standby")
     if standby and not standby["Obstacle"]:
         who = "by itself" if standby["IsAutomatic"] else "with shoal node failover"
+        if costs_majority:
+            who += ", once the managers have a majority again"
+        elif standby.get("WhyManual"):
+            who += f", since {standby['WhyManual']}"
         return f"loses up to {standby['LostSeconds']} s of writes: it fails over to {standby['Node']} {who}"
     saved = f"except for its backup of {time_text(item['LastBackup'])}" if item["LastBackup"] else "and has no backup"
     refused = (

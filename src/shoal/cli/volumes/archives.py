@@ -124,16 +124,19 @@ def _pieces(source: Source) -> Iterator[tuple[bytes, bool]]:
 @command("export", "[OPTIONS] VOLUME", "Write the files of a volume or folder as a tar archive")
 @flag("--as-is", text="Export a damaged or outdated copy too")
 @flag("--consistency", "string", "How writers are kept still: stop, pause or live (default: pause, or their label)")
+@flag("--failover", "string", "Export what this failover has left on the old node; its finding names the id")
 @flag("--node", "string", "Node whose copy is meant (default: the one with the current data)")
 @flag("--output", "string", "Write to a file, compressed if it ends in .gz, .zst, .xz or .bz2", short="-o")
 @click.argument("name", metavar="VOLUME")
-def export(name: str, as_is: bool | None, consistency: str | None, node: str | None, output: str | None) -> None:
+def export(
+    name: str, as_is: bool | None, consistency: str | None, failover: str | None, node: str | None, output: str | None
+) -> None:
     """Export a volume. A file only appears once it is complete."""
     output = "" if output == "-" else output
     if not output and sys.stdout.isatty():
         raise InvalidArgument("an archive is not for a terminal: redirect it, or use --output FILE")
     client, standard_output = connect(), sys.stdout.buffer
-    query = {"as-is": as_is, "consistency": consistency, "node": resolve(client, node or "")}
+    query = {"as-is": as_is, "consistency": consistency, "failover": failover, "node": resolve(client, node or "")}
     with (
         client.stream("POST", volume_path(name, "export"), query) as response,
         redirect_stdout(sys.stderr),

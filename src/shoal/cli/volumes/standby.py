@@ -49,7 +49,7 @@ def failover(name: str, detach: bool | None, dry_run: bool | None, **given: obje
             errors.append(error.message)
         else:
             click.echo(f"Restored {', '.join(each['Volumes'])} on {each['Target']}.")
-    click.echo(f"What {name} has of this data is outdated from now on, and stays there until you remove it.")
+    click.echo(f"What {name} has of this data is outdated from now on; `shoal status` says how to get its last writes.")
     fail_with([*errors, *_left_behind(begun)])
 
 
@@ -101,7 +101,8 @@ def print_automatic_failover(labels: Mapping[str, str]) -> None:
         return
     duration = f"{STANDBY_FAILOVER.of(labels) / SECOND_NS:g}s"
     click.echo(
-        f"A node that reaches neither a leader nor its standby node for {duration} stops its services with data, "
-        "and is then failed over.\nA dead host loses the writes of up to 15 seconds, or of up to a minute right after "
-        f"a burst of writes. One that is cut off, or whose shoald has stopped, also loses those of these {duration}."
+        f"A node that reaches neither a leader nor its standby node for {duration} stops those of its services "
+        "that can then be failed over.\nA dead host or disk loses the writes of up to 15 seconds, or of "
+        f"up to a minute right after a burst of writes. One that is cut off, or whose shoald has stopped, "
+        f"also loses those of these {duration}."
     )

@@ -32,9 +32,13 @@ def plan_grant(view: SwarmView, node_id: str, now_ns: int) -> list[Action]:
     return [granted, *(RESTART_GRANTS.remove(view, key) for key in expired)]
 
 
+def restarting_ids(view: SwarmView, now_ns: int) -> set[str]:
+    return {node_id for node_id, grant in RESTART_GRANTS.all(view).items() if now_ns < grant.until_ns}
+
+
 def is_excused(view: SwarmView, node: Node, now_ns: int) -> bool:
     """Whether a node may stay away: its own daemon restarts, or that of the only manager to which it can connect."""
-    restarting = {key for key, grant in RESTART_GRANTS.all(view).items() if now_ns < grant.until_ns}
+    restarting = restarting_ids(view, now_ns)
     if not restarting or shutdown_stage(node):
         return False
     manager_ids = {each.id for each in view.nodes() if each.manager_status is not None}

@@ -23,6 +23,13 @@ def can_vote(view: SwarmView, manager: Node) -> bool:
     return manager.status.state != NodeState.DOWN and LOST_VOTES.get(view, manager.id) is None
 
 
+def costs_majority(view: SwarmView, node_id: str) -> bool:
+    """Whether the managers would have no majority without a node."""
+    managers = [node for node in view.nodes() if node.manager_status is not None]
+    votes_left = sum(manager.id != node_id and can_vote(view, manager) for manager in managers)
+    return 2 * votes_left <= len(managers)
+
+
 def unwritable_node_ids(view: SwarmView) -> set[str]:
     """Return the nodes with a disk that takes no writes."""
     return {node_id for node_id, fault in DISK_FAULTS.all(view).items() if not fault.is_risk}

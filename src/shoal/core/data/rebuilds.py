@@ -19,6 +19,7 @@ from shoal.core.services.data_sources import is_folder, is_volume_name, sources_
 from shoal.core.services.defaults import wanted_replicas
 from shoal.core.settings.service import QUORUM, REPLACE_AFTER
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.silent_nodes import down_since_ns
 from shoal.core.tasks.waits import new_wait
 from shoal.core.view import SwarmView
 from shoal.language.texts import duration_text
@@ -99,7 +100,7 @@ def _wait_for_node(
 ) -> tuple[Wait, int | None] | None:
     """Return the wait for a node that is down, and its end; None once it is over. A primary's wait has no end."""
     name, after_ns = node_name(node, node.id), REPLACE_AFTER.of(service.spec.labels)
-    due_ns = node.meta.updated_at_ns + after_ns
+    due_ns = down_since_ns(view, node) + after_ns
     primary = primary_of(view, service.id)
     if not after_ns or (primary is not None and primary.slot == task.slot):
         return new_wait(WaitKind.MEMBER_NODE, service.spec.name, node=name), None

@@ -42,8 +42,15 @@ _SENTENCES = {
     "silenced": "finding {finding} silenced",
     "accepted": "finding {finding} accepted",
 }
-# An import is stored as a restore, which is what programs know.
-_OF_IMPORTS = {"restore-started": "import started", "restored": "imported on {to}", "restore-failed": "import failed"}
+# Imports and failovers are stored as restores, which is what programs know.
+_BY_ORIGIN = {
+    "import": {"restore-started": "import started", "restored": "imported on {to}", "restore-failed": "import failed"},
+    "failover": {
+        "restore-started": "failover from {from} to {to} started",
+        "restored": "failed over from {from} to {to}, without the writes after {copy}",
+        "restore-failed": "could not be failed over from {from} to {to}",
+    },
+}
 _FIELD_WORDS = {"PullOptions.Images": "Image", "Secrets": "Secrets or project files"}
 
 
@@ -142,7 +149,7 @@ def _with_kind(kind: str, text: str) -> str:
 def _change(entry: Event) -> Line:
     about = defaultdict(str, entry.attributes, kind="settings" if entry.kind == "cluster" else entry.kind)
     sentence = "{count} tasks failed, the first on {node}" if about["count"] else _SENTENCES[entry.action]
-    text = (_OF_IMPORTS[entry.action] if about["origin"] == "import" else sentence).format_map(about)
+    text = _BY_ORIGIN.get(about["origin"], {}).get(entry.action, sentence).format_map(about)
     about["fields"] = ", ".join(dict.fromkeys(_FIELD_WORDS.get(each, each) for each in about["fields"].split(", ")))
     if by := entry.author or entry.actor:
         text += f" by {by}"

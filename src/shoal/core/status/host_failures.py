@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shoal.core.cluster.sick_nodes import can_vote
+from shoal.core.cluster.sick_nodes import costs_majority
 from shoal.core.data.backups.gaps import DataItem, with_backups
-from shoal.core.data.standby.failover import standbys_of
+from shoal.core.data.standby.copies import standbys_of
+from shoal.core.data.standby.leases import binds
 from shoal.core.data.standby.resent_files import resent_files
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
+from shoal.core.data.volumes.moves.groups import direct_users
 from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches
 from shoal.core.images.copies import images_only_on
 from shoal.core.members.primary import primary_of
@@ -31,10 +33,11 @@ from shoal.core.settings.service import (
     STATEFUL,
 )
 from shoal.core.settings.swarm import ADDRESS, ADDRESS_JOB
-from shoal.core.tasks.reachability import all_as_reachable
+from shoal.core.tasks.reachability import all_as_reachable, is_down
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Node, Service, Task, node_name
+from shoal.model.volumes.standby import POOL_LEASES
 
 
 class HostFailure(Struct):
@@ -53,15 +56,13 @@ class HostFailure(Struct):
 def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
     """Yield what would happen if one node were lost while the others stay as they are, for each node by name."""
     data = [item for item in with_backups(view) if STATEFUL.of(item.service.spec.labels) is not False]
-    managers = [node for node in view.nodes() if node.manager_status is not None]
     infos = survey(filter(takes_tasks, view.nodes()), view, now_ns)
     cluster = view.cluster()
     has_address = cluster is not None and any(setting.is_set(cluster.spec.labels) for setting in (ADDRESS, ADDRESS_JOB))
     has_visitors = any(map(_has_visitors, view.services()))
     with_leases = [service.spec.name for service in view.services() if FAILOVER.of(service.spec.labels)]
     for node in sorted(view.nodes(), key=lambda node: node_name(node, node.id)):
-        votes_left = sum(manager is not node and can_vote(view, manager) for manager in managers)
-        costs_majority = 2 * votes_left <= len(managers)
+        ends_majority = costs_majority(view, node.id)
         # all of its tasks compete for what the other nodes have left
         spare = _SpareCapacity(view, infos, node, now_ns)
         tasks = {task.service_id: task for task in view.tasks_of_node(node.id) if task.is_wanted}
@@ -69,24 +70,34 @@ def host_failures(view: SwarmView, now_ns: int) -> Iterator[HostFailure]:
         copied = [source for standby in standbys_of(view, node.id) for source in standby.sources]
         copied += resent_files(view, node.id)
         for service in filter(None, map(view.service, sorted(tasks))):
-            reason = _reason_to_stop(view, service, tasks[service.id], costs_majority, spare, copied)
+            reason = _reason_to_stop(view, service, tasks[service.id], ends_majority, spare, copied)
             if not reason and not is_job(service.spec) and (missing := single_copies.get(service.spec.name)):
                 reason = "no other node has its image" + ", unless its registry delivers it" * missing.is_pulled
             if reason:
                 stops[service.spec.name] = reason
-        if costs_majority:
+        if ends_majority:
             stops = dict.fromkeys(with_leases, "no manager could renew its lease") | stops
+            stops = dict.fromkeys(_without_promises(view, node), "its node could no longer renew its lease") | stops
         loses = (
             item for item in data if item.node_id == node.id and not _members_elsewhere(view, item.service, node.id)
         )
         yield HostFailure(
             node=node,
-            costs_majority=costs_majority,
+            costs_majority=ends_majority,
             stops=_with_dependents(view, stops),
             loses=tuple(loses),
             # only a leader renews the lease of the address
-            strands_visitors=has_visitors and (costs_majority or not has_address),
+            strands_visitors=has_visitors and (ends_majority or not has_address),
         )
+
+
+def _without_promises(view: SwarmView, lost: Node) -> Iterator[str]:
+    """Name the services whose pool's lease only this node could renew while there is no leader."""
+    for node_id, lease in POOL_LEASES.all(view).items():
+        promisers = (view.node(each) for each in lease.promiser_ids if each != lost.id)
+        if node_id != lost.id and all(each is None or is_down(each) for each in promisers):
+            bound = [source for each in standbys_of(view, node_id) for source in each.sources if binds(lease, source)]
+            yield from (view.revision_of(task).spec.name for task in direct_users(view, bound, node_id))
 
 
 def reasons_to_stop(view: SwarmView, node: Node, now_ns: int) -> dict[str, str]:
@@ -133,13 +144,13 @@ def _members_elsewhere(view: SwarmView, service: Service, node_id: str) -> int:
 
 
 def _reason_to_stop(
-    view: SwarmView, service: Service, task: Task, costs_majority: bool, spare: _SpareCapacity, copied: list[str]
+    view: SwarmView, service: Service, task: Task, ends_majority: bool, spare: _SpareCapacity, copied: list[str]
 ) -> str:
     """Return why a service would stay down without the node of this task; empty if it would go on or recover."""
     spec = service.spec
     if is_job(spec):
         return ""
-    if costs_majority and (primary := primary_of(view, service.id)) is not None and primary.node_id == task.node_id:
+    if ends_majority and (primary := primary_of(view, service.id)) is not None and primary.node_id == task.node_id:
         return "no manager could lead its clients to a new primary"
     if has_members(service):
         keeps_majority = 2 * _members_elsewhere(view, service, task.node_id) > wanted_replicas(service)
@@ -151,14 +162,16 @@ def _reason_to_stop(
         as_mounted = replace(companion, spec=mounted_spec(view, companion.spec))
         if homes.waits(as_mounted, task.slot) and not FAILOVER.of(companion.spec.labels):
             if any(is_part_of(name, copied) for name in mounted_data(as_mounted.spec, companion.id, task.slot)):
-                return "it waits for a failover"
+                return (
+                    "it waits for a majority, and then for a failover" if ends_majority else "it waits for a failover"
+                )
             if group or has_one_slot(spec):
                 return "it waits for its data"
             return f"its replica {task.slot} waits for its data"
     others = all_as_reachable(view.tasks_of_service(service.id), view)
     if any(other.is_wanted and other.is_ready and other.node_id != task.node_id for other in others):
         return ""
-    if costs_majority:
+    if ends_majority:
         return "no manager could start it elsewhere"
     if restart_policy(spec.task_template).condition == "none":
         return "its restart condition is none"

@@ -8,11 +8,11 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from shoal.core.data.copies.dead_pools import has_lost_data
 from shoal.core.data.volumes.moves.drain import RECORD_KEPT_NS
 from shoal.core.view import SwarmView
 from shoal.model.findings import causes
 from shoal.model.objects import node_name
-from shoal.model.states import NodeState
 from shoal.model.status.finding import Finding
 from shoal.model.status.remedies import RemedyStep
 from shoal.model.volumes.moves import MOVES, Move, Phase
@@ -42,7 +42,7 @@ def move_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
 
 def _command(view: SwarmView, move: Move, target: str) -> str:
     source = view.node(move.source_id)
-    if move.is_from_pool and source is not None and source.status.state == NodeState.DOWN:
+    if move.is_from_pool and source is not None and has_lost_data(view, source.id):
         # only a failover brings all data of the node back from one moment, and repeats the migrations since
         return shlex.join(["shoal", "node", "failover", node_name(source, source.id)])
     if not move.is_restore:

@@ -16,6 +16,7 @@ from shoal.core.status.failed_tasks import affecting, services_of
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.paths import advice_for_reached_host
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.silent_nodes import down_since_ns
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.findings import causes
@@ -44,7 +45,7 @@ def node_findings(view: SwarmView, waits: Waits) -> Iterator[Finding]:
             services = services_of(view, (*view.tasks_of_node(node.id), *waiting.get(node.id, ())))
             yield causes.NODE_DOWN.about(
                 node,
-                node.meta.updated_at_ns,
+                down_since_ns(view, node),
                 why=node.status.message or "it does not answer",
                 affected=affecting(services),
                 advice=advice_for_reached_host(view, node),

@@ -70,6 +70,15 @@ def with_silence(view: SwarmView, finding: Finding, now_ns: int) -> Finding:
     return replace(finding, silenced_until_ns=silence.until_ns)
 
 
+def accepted_at_ns(view: SwarmView, finding: Finding) -> int:
+    """Return 0 unless somebody has accepted a finding."""
+    return SILENCES.created_at_ns(view, _acceptance_key(finding))
+
+
+def plan_end_of_acceptance(view: SwarmView, finding: Finding) -> Action:
+    return SILENCES.remove(view, _acceptance_key(finding))
+
+
 def plan_silence(
     view: SwarmView, findings: Iterable[Finding], kind: str, subject: str, duration_ns: int | None, now_ns: int
 ) -> list[Action]:

@@ -29,6 +29,7 @@ from shoal.core.schedule.proposals import Proposals
 from shoal.core.settings.service import ONE_OFF
 from shoal.core.status.auto_update import tag_findings
 from shoal.core.status.exposed_ports import exposure_findings
+from shoal.core.status.failovers import failover_findings, with_outlooks
 from shoal.core.status.floating_address import address_findings
 from shoal.core.status.hidden_sites import hidden_site_findings
 from shoal.core.status.loops import MAX_OBJECTS_PER_LOOP, loop_finding, loop_findings
@@ -91,7 +92,7 @@ def survey(
         "data without backups": lambda: (*unprotected_findings(view), *exposed_key_findings(view)),
         "drains": lambda: drain_findings(view),
         "moves": lambda: move_findings(view, now_ns),
-        "standby copies": lambda: standby_findings(view, now_ns),
+        "standby copies": lambda: (*standby_findings(view, now_ns), *failover_findings(view)),
         "backups": lambda: backup_findings(view, wall_ns),
         "the swarm's schedule": lambda: swarm_schedule_findings(view),
         "rehearsals": lambda: rehearsal_findings(view),
@@ -125,6 +126,8 @@ def _arranged(view: SecretsView, found: list[Finding], now_ns: int, confinement:
     """Return each finding once, with its start, its silence and its cause, and the most severe first."""
     with confinement.to("deployments"):
         found = with_their_deployments(view, with_accepted_runs(view, found))
+    with confinement.to("failovers"):
+        found = with_outlooks(view, found, now_ns)
     found = [lowered_for_previews(view, finding) for finding in found]
     if confinement.errors:
         found = [*_about_unexamined(view, confinement.errors), *found]

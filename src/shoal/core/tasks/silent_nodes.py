@@ -57,6 +57,12 @@ def is_lost(view: SwarmView, node: Node) -> bool:
     return silence is not None and silence.is_lost
 
 
+def down_since_ns(view: SwarmView, node: Node) -> int:
+    """Return when a node went down. That is only stored for a silent one: any other counts from its last change."""
+    silence = NODE_SILENCES.get(view, node.id)
+    return silence.down_since_ns if silence is not None and silence.down_since_ns else node.meta.updated_at_ns
+
+
 def may_be_blip(view: SwarmView, node: Node) -> bool:
     """Whether a node is down, but work that needs it should still wait."""
     return is_silent(node) and not is_lost(view, node)
@@ -104,9 +110,9 @@ def plan_silences(view: SwarmView, returned_ids: Collection[str], now_ns: int) -
             after = NodeSilence(returned_at_ns=returned_at_ns)
             due_times_ns.append(returned_at_ns + RECENT_RETURN_NS)
         if node_id in silent_ids:
-            down_since_ns = before.down_since_ns or now_ns
-            lost_at_ns = down_since_ns + wait_ns
-            after = replace(after, down_since_ns=down_since_ns, is_lost=before.is_lost or now_ns >= lost_at_ns)
+            since_ns = before.down_since_ns or now_ns
+            lost_at_ns = since_ns + wait_ns
+            after = replace(after, down_since_ns=since_ns, is_lost=before.is_lost or now_ns >= lost_at_ns)
             if not after.is_lost:
                 due_times_ns.append(lost_at_ns)
         if after == before:

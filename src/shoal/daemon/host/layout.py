@@ -61,6 +61,7 @@ class Layout:
         self.raft = self.swarm / "raft"
         self.data_key = self.raft / "key"
         self.unlock_change = self.swarm / "unlock-change"
+        self.promises = self.swarm / "promises.json"
         self.worker_database = self.swarm / "worker" / "tasks.sqlite"
         self.certificate_files = CertificateFiles(
             roots=self.certificates / "swarm-root-ca.crt",

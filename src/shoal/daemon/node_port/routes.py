@@ -179,7 +179,8 @@ class _Handlers:
         return reply(await find_needed_volumes(self._manager, required(identity).node_id))
 
     async def promise(self, _request: web.Request, identity: Identity | None) -> web.Response:
-        self._manager.promises.give(required(identity).node_id)
+        store = self._manager.store
+        await self._manager.promises.give(store.view, required(identity).node_id, store.clock.now_ns())
         return reply(Acknowledged())
 
     async def hello(self, _request: web.Request, _identity: Identity | None) -> web.Response:

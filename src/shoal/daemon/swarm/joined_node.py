@@ -49,6 +49,7 @@ from shoal.model.node_port import Acknowledged
 from shoal.model.objects import Node, NodeDescription
 from shoal.model.relay import ReachManager
 from shoal.model.states import Role
+from shoal.model.volumes.pool_calls import PromiseAge
 from shoal.rpc.dialer import Dialer
 from shoal.rpc.link import Frames, Link
 
@@ -167,9 +168,7 @@ class JoinedNode:
         )
         assert self._database is not None, "`start` has opened it"
         self._worker = Worker(parts, self._database)
-        data = DataRequests(
-            runtime.engine, parts, runtime.layout.exec_root, self._ask_for_promise, self._promise_age_ns
-        )
+        data = DataRequests(runtime.engine, parts, runtime.layout.exec_root, self._ask_for_promise, self._last_promise)
         monitoring = runtime.monitoring
         read_usage, read_log = (monitoring.usage.handle, monitoring.read_route_log) if monitoring else (None, None)
         read_paths = monitoring.paths.read if monitoring else None
@@ -202,10 +201,10 @@ class JoinedNode:
     async def _ask_for_promise(self, address: str) -> None:
         await self.dialer.call(address, PROMISE_PATH, Acknowledged(), Acknowledged)
 
-    def _promise_age_ns(self, node_id: str) -> int:
+    def _last_promise(self, node_id: str) -> PromiseAge:
         if self.manager is None:
             raise Unavailable("this node is no manager any more, and doesn't know what it has promised")
-        return self.manager.promises.age_ns(node_id)
+        return self.manager.promises.last(node_id)
 
     async def _reach_manager(self, call: ReachManager) -> None:
         from shoal.daemon.swarm.port_move import reach_manager

@@ -110,6 +110,7 @@ class ManagerHost:
             open_engine,
             self._links.dialer,
             hello,
+            runtime.layout.promises,
             membership.managers,
             state.credentials.external_context,
             runtime.monitoring.outside if runtime.monitoring is not None else None,

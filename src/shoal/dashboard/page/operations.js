@@ -21,7 +21,8 @@ function state(move) {
 
 function operation(move) {
   const [tone, outcome] = state(move);
-  const kind = move.Imported ? "Import" : Object.keys(move.Snapshots).length ? "Restore" : "Move";
+  const restore = move.FailedOver ? "Failover" : "Restore";
+  const kind = move.Imported ? "Import" : Object.keys(move.Snapshots).length ? restore : "Move";
   const { Text, Current, Total } = move.Progress;
   return make("div", { class: "summary", key: move.ID, "data-operation": outcome },
     make("header", {}, make("span", {}, separated(move.Volumes.map((name) => link("volume", name, name))), ": ", text(`operation${kind}`, move)),

@@ -25,7 +25,8 @@ function subject({ Type, ID, Attributes: { name } }) {
 }
 
 function sentence({ Action, Attributes: about }) {
-  const key = `did-${Action}${about.count ? "-often" : ""}${about.end ? "-ended" : ""}`;
+  const action = about.origin === "failover" ? `failover-${Action}` : Action;
+  const key = `did-${action}${about.count ? "-often" : ""}${about.end ? "-ended" : ""}`;
   const when = (time) => time && dateTime(new Date(time));
   const values = { ...about, to: ["availability", "role"].includes(Action) ? word(about.to) : about.to, last: when(about.last), end: when(about.end) };
   // a later version may know more actions

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
 
-from shoal.core.data.standby.failover import plan_failovers, standbys_of
+from shoal.core.data.copies.dead_pools import has_lost_data
+from shoal.core.data.standby.copies import standbys_of
+from shoal.core.data.standby.failover import EndedLease, plan_failovers
+from shoal.core.data.standby.leases import awaits_failover
 from shoal.core.data.standby.resent_files import resent_files
 from shoal.core.data.volumes.moves.requests import plan_new_move
-from shoal.core.tasks.reachability import is_down
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.manager.lookup import find_node
 from shoal.manager.standby.copier import copy_among
@@ -29,22 +30,25 @@ def lost_node_id(view: View, reference: str) -> str:
     name = node_name(node, node.id)
     if not standbys_of(view, node.id) and not resent_files(view, node.id):
         raise NotFound(f"no data of node {name} has a standby copy: see shoal volume ls --swarm")
-    if not is_down(node):
+    if not has_lost_data(view, node.id):
         raise Conflict(f"node {name} isn't down: to move its data without a loss, use shoal node drain {name}")
     return node.id
 
 
 async def begin_failovers(
-    work: DataWork, node_id: str, is_accepted: Callable[[View, FailoverPlan], bool], actor: str = ""
+    work: DataWork, node_id: str, *, is_dry_run: bool = False, ended_lease: EndedLease | None = None, actor: str = ""
 ) -> list[FailoverPlan]:
-    """Return the plan for each stack of a node, and begin those that are accepted and have no obstacle."""
+    """Return the plan for each stack of a node, and begin those without an obstacle. A person needs no lease."""
     copies = await _read_copies(work, node_id)
 
     def plan(view: View) -> Planned[list[FailoverPlan]]:
         actions: list[Action] = []
-        plans = []
-        for failover in plan_failovers(view, node_id, copies, iter(work.ids.new, None), work.store.clock.now_ns()):
-            is_begun = failover.move is not None and is_accepted(view, failover.plan)
+        plans: list[FailoverPlan] = []
+        node, now_ns = view.node(node_id), work.store.clock.now_ns()
+        if ended_lease is not None and (node is None or not awaits_failover(view, node, now_ns)):
+            return Planned(actions, plans)
+        for failover in plan_failovers(view, node_id, copies, iter(work.ids.new, None), now_ns, ended_lease):
+            is_begun = failover.move is not None and not is_dry_run
             if failover.move is not None and is_begun:
                 actions += plan_new_move(view, failover.move)
             plans.append(failover.plan if is_begun else replace(failover.plan, move_id=""))

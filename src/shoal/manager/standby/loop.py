@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from functools import partial
 
 from shoal.core.data.standby.affected_copies import affected_keys
@@ -15,15 +15,16 @@ from shoal.core.data.standby.copies import (
     services_of_copy,
     wanted_standby,
 )
+from shoal.core.data.standby.failover import movable_sources
 from shoal.core.data.standby.last_copies import plan_last_copy
-from shoal.core.data.standby.leases import awaits_failover, wanted_lease
+from shoal.core.data.standby.leases import failover_after_ns
 from shoal.core.data.standby.pooling import is_standby_on
+from shoal.core.data.volumes.moves.groups import Groups
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.manager.background_work import BackgroundWork, Work
-from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
+from shoal.manager.reconciler import Reconciler, ReconcileResult
 from shoal.manager.standby.copier import Copier, copy_among
-from shoal.manager.standby.leases import PoolLeases
 from shoal.manager.standby.pools import PoolTender
 from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.work import DataWork
@@ -34,7 +35,7 @@ from shoal.model.states import NodeState
 from shoal.model.volumes import calls, pool_calls
 from shoal.model.volumes.moves import MOVES
 from shoal.model.volumes.records import DATA_RECORDS
-from shoal.model.volumes.standby import NODE_POOLS, POOL_LEASES, STANDBYS, Standby
+from shoal.model.volumes.standby import NODE_POOLS, POOL_LEASES, RENEWALS, STANDBYS, Standby
 from shoal.store.store import Planned
 from shoal.store.view import View
 
@@ -44,7 +45,7 @@ PREPARATION_RETRY_SECONDS = 60.0
 PREPARATION_SECONDS = 24 * 3600.0
 # the loop's keys beside those of the copies
 _NODES, _AGES = "nodes", "ages"
-_TOPICS = {kind.topic for kind in (STANDBYS, NODE_POOLS, POOL_LEASES, DATA_RECORDS, MOVES)}
+_TOPICS = {kind.topic for kind in (STANDBYS, NODE_POOLS, DATA_RECORDS, MOVES)}
 
 
 class Standbys:
@@ -53,7 +54,6 @@ class Standbys:
     def __init__(self, work: DataWork) -> None:
         self._work = work
         self._store = work.store
-        self._leases = PoolLeases(work)
         self._restarting = asyncio.Lock()
         self._sending_all = asyncio.Lock()
         self._started_at_ns = work.store.clock.now_ns()
@@ -67,16 +67,20 @@ class Standbys:
             only=lambda change: not isinstance(value := change.new or change.old, Record) or value.topic in _TOPICS,
             keys_of_change=lambda view, change: (_NODES, *affected_keys(view, change.old, change.new)),
             all_keys=lambda view: (_NODES, _AGES, *sorted(possible_keys(view))),
-            plan=each_key(self._plan),
+            plan=self._plan_keys,
             background=BackgroundWork(self._wanted_work),
         )
 
-    def _plan(self, view: View, key: str, now_ns: int) -> ReconcileResult:
+    def _plan_keys(self, view: View, keys: Iterable[str], now_ns: int) -> dict[str, ReconcileResult]:
+        groups = Groups(view)
+        return {key: self._plan(view, groups, key, now_ns) for key in keys}
+
+    def _plan(self, view: View, groups: Groups, key: str, now_ns: int) -> ReconcileResult:
         if key == _NODES:
             return _plan_nodes(view)
         if key == _AGES:
             return self._watch_ages(view, now_ns)
-        return self._plan_copy(view, key, now_ns)
+        return self._plan_copy(view, groups, key, now_ns)
 
     def _watch_ages(self, view: View, now_ns: int) -> ReconcileResult:
         """The age of a copy changes without any write, and so does the time for which its holder has been down."""
@@ -85,18 +89,18 @@ class Standbys:
                 self.loop.wake(key)
         return ReconcileResult(wake_in_seconds=ROUND_SECONDS / 2)
 
-    def _plan_copy(self, view: View, key: str, now_ns: int) -> ReconcileResult:
+    def _plan_copy(self, view: View, groups: Groups, key: str, now_ns: int) -> ReconcileResult:
         stored, wanted = STANDBYS.get(view, key), wanted_standby(view, key, now_ns)
         actions = plan_last_copy(view, stored, is_wanted=wanted is not None) if stored is not None else []
         if stored is not None:
-            self._work_for_copies[key] = dict(self._work_for_copy(view, stored, now_ns))
+            self._work_for_copies[key] = dict(self._work_for_copy(view, groups, stored, now_ns))
         else:
             self._work_for_copies.pop(key, None)
             self._work.standby_times_ns.pop(key, None)
             self._work.standby_targets.pop(key, None)
         if wanted is None:
             actions += [STANDBYS.remove(view, key)] if stored is not None else []
-        elif (wanted := self._with_lag(wanted, now_ns)) != stored:
+        elif (wanted := _with_movable(view, groups, self._with_lag(wanted, now_ns), now_ns)) != stored:
             actions.append(STANDBYS.put(view, key, wanted))
         return ReconcileResult(actions=actions)
 
@@ -109,26 +113,22 @@ class Standbys:
         return replace(standby, behind_since_ns=at_ns if now_ns - at_ns > PROMISED_AGE_NS else 0)
 
     def _wanted_work(self, view: View) -> dict[Hashable, Work]:
-        now_ns = self._store.clock.now_ns()
         wanted = {key: work for of_copy in self._work_for_copies.values() for key, work in of_copy.items()}
         for node in view.nodes():
-            wanted |= self._work_for_node(view, node, now_ns)
+            wanted |= self._work_for_node(view, node)
         return wanted
 
-    def _work_for_node(self, view: View, node: Node, now_ns: int) -> Iterator[tuple[Hashable, Work]]:
-        if awaits_failover(view, node, now_ns):
-            yield (node.id, "failover"), partial(self._leases.fail_over, node.id)
+    def _work_for_node(self, view: View, node: Node) -> Iterator[tuple[Hashable, Work]]:
         if is_down(node):
             return
         has_pool = node.description.has_pool or NODE_POOLS.get(view, node.id) is not None
         if has_pool or is_standby_on(view):
             yield (node.id, "pool", is_standby_on(view)), partial(self._tend, node.id)
-        lease = wanted_lease(view, node.id)
-        if lease is not None or node.id in self._leases.leased_ids or POOL_LEASES.get(view, node.id) is not None:
-            yield (node.id, "lease", lease), partial(self._leases.renew, node.id)
 
-    def _work_for_copy(self, view: View, standby: Standby, now_ns: int) -> Iterator[tuple[Hashable, Work]]:
-        key, services = standby.key, services_of_copy(view, standby)
+    def _work_for_copy(
+        self, view: View, groups: Groups, standby: Standby, now_ns: int
+    ) -> Iterator[tuple[Hashable, Work]]:
+        key, services = standby.key, services_of_copy(view, groups, standby)
         origin, target = view.node(standby.node_id), choose_standby(view, standby, now_ns, services)
         if origin is not None and not is_down(origin) and target is not None:
             self._work.standby_targets[key] = target.id
@@ -146,9 +146,6 @@ class Standbys:
         await Copier(self._work, key, target_id, self._sending_all).run()
 
     def _note_report(self, node_id: str, found: pool_calls.PoolFound) -> None:
-        if found.has_lease != (node_id in self._leases.leased_ids):
-            self._leases.leased_ids ^= {node_id}
-            self.loop.wake(_NODES)
         times_ns = self._work.standby_times_ns
         for key, standby in STANDBYS.all(self._store.view).items():
             if standby.standby_id == node_id and (copy := copy_among(found.snapshots, standby)) is not None:
@@ -185,10 +182,20 @@ class Standbys:
         return PREPARATION_RETRY_SECONDS if obstacles else PREPARATION_SECONDS
 
 
+def _with_movable(view: View, groups: Groups, standby: Standby, now_ns: int) -> Standby:
+    if not failover_after_ns(view):
+        return replace(standby, movable=())
+    holder = view.node(standby.standby_id)
+    # after an election, every node is briefly not connected
+    if holder is None or holder.status.state != NodeState.READY:
+        return standby
+    return replace(standby, movable=movable_sources(view, groups, standby, now_ns))
+
+
 def _plan_nodes(view: View) -> ReconcileResult:
     """Remove the records of nodes that have left."""
     actions: list[Action] = []
-    for kind in (NODE_POOLS, POOL_LEASES):
+    for kind in (NODE_POOLS, POOL_LEASES, RENEWALS):
         node_ids = map(kind.key_of, view.records(kind.topic))
         actions += [kind.remove(view, node_id) for node_id in node_ids if view.node(node_id) is None]
     return ReconcileResult(actions=actions)

@@ -84,7 +84,12 @@ class PoolTender:
             view = self._store.view
             keys = [key for key, each in STANDBYS.all(view).items() if self._keeps_snapshots_of(each)]
             awaited = awaited_copies(view, self._node_id)
-            call = pool_calls.TendPool(is_wanted=is_standby_on(view) or bool(awaited), standby_keys=(*keys, *awaited))
+            own = (each for each in STANDBYS.all(view).values() if each.node_id == self._node_id)
+            call = pool_calls.TendPool(
+                is_wanted=is_standby_on(view) or bool(awaited),
+                standby_keys=(*keys, *awaited),
+                needed=tuple(source for standby in own for source in standby.sources),
+            )
             try:
                 found = await self._streams.request(self._node_id, call)
             except ShoalError as error:

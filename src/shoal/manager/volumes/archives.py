@@ -12,8 +12,10 @@ from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.damage import damage_obstacle, sources_with_accepted_damage
 from shoal.core.data.standby.last_copies import plan_keeping
 from shoal.core.data.volumes.moves.groups import tasks_using
+from shoal.core.data.volumes.moves.outdated import is_in_place
 from shoal.core.data.volumes.moves.requests import plan_new_move, refuse_conflicting_move
 from shoal.core.members.quorum import reason_to_keep_any
+from shoal.core.versions import check_upgraded
 from shoal.errors import Conflict, NotFound, ShoalError, Unavailable
 from shoal.lib.units import SECOND_NS
 from shoal.manager.lookup import find_node
@@ -26,6 +28,7 @@ from shoal.model.volumes import calls
 from shoal.model.volumes.moves import Move, Progress
 from shoal.model.volumes.records import CopyState
 from shoal.model.volumes.requests import ImportRequest
+from shoal.model.volumes.standby import PAST_FAILOVERS
 from shoal.rpc.relay import expect
 from shoal.store.store import Planned
 from shoal.store.view import View
@@ -84,6 +87,20 @@ def node_to_export(view: View, volume: str, node_reference: str, as_is: bool = F
     return node.id
 
 
+def data_left_by_failover(view: View, volume: str, reference: str) -> tuple[str, int]:
+    """Return the node of that data, and the time under which it was set aside; 0 if it is still in its place."""
+    found = [
+        each for each in PAST_FAILOVERS.all(view).values() if each.id.startswith(reference) and volume in each.ranks
+    ]
+    if len(found) != 1:
+        raise NotFound(f"--failover {reference}: no such failover has left data of {volume}: see shoal status --all")
+    (failover,) = found
+    if is_in_place(view, failover, volume):
+        return node_to_export(view, volume, failover.source_id, as_is=True), 0
+    check_upgraded(view, since="0.10")
+    return failover.source_id, failover.done_at_ns
+
+
 def consistency_to_export(view: View, volume: str, node_id: str, wanted: str) -> str:
     """By default, writers are paused, even those of plain files: an archive is from one moment. Raises Conflict."""
     consistency = wanted or (STOP if consistency_of_volume(view, volume, node_id) == STOP else PAUSE)
@@ -93,7 +110,7 @@ def consistency_to_export(view: View, volume: str, node_id: str, wanted: str) ->
 
 
 async def export(
-    work: DataWork, volume: str, node_id: str, consistency: str, as_is: bool = False
+    work: DataWork, volume: str, node_id: str, consistency: str, as_is: bool = False, set_aside_at_ns: int = 0
 ) -> AsyncGenerator[bytes | Progress, None]:
     def stop(view: View) -> Planned[None]:
         return Planned(stopping_writers(view, (volume,), node_id, work.ids.new, work.store.clock.now_ns()), None)
@@ -102,7 +119,13 @@ async def export(
     is_checked = not as_is and not sources_with_accepted_damage(work.store.view, (volume,), node_id)
     async with stream_to(work, node_id) as end:
         await end.send(
-            calls.PackArchive(volume=volume, consistency=consistency, stop_seconds=stop_seconds, is_checked=is_checked)
+            calls.PackArchive(
+                volume=volume,
+                consistency=consistency,
+                stop_seconds=stop_seconds,
+                is_checked=is_checked,
+                set_aside_at_ns=set_aside_at_ns,
+            )
         )
         while not isinstance(frame := await end.receive(), Done):
             if isinstance(frame, calls.StopWanted):

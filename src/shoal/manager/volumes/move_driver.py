@@ -14,6 +14,7 @@ from shoal.core.data.standby.pooling import stacks_on_arrival
 from shoal.core.data.volumes.moves import steps
 from shoal.core.data.volumes.moves.groups import has_volume, tasks_using
 from shoal.core.data.volumes.moves.obstacles import late_obstacle, reason_to_wait, unfinished_work
+from shoal.core.data.volumes.moves.outdated import to_set_aside
 from shoal.core.members.quorum import reason_to_keep_any
 from shoal.core.orchestrate.restart import STUCK_STOP_NS
 from shoal.core.services.data_sources import is_folder
@@ -32,6 +33,7 @@ from shoal.manager.volumes.nodes import (
     stream_to,
 )
 from shoal.manager.volumes.scratch_services import subject_of, trial_service
+from shoal.manager.volumes.seeding import seed_from_standby_copy, seeded_sources
 from shoal.manager.volumes.work import DataWork
 from shoal.manager.volumes.worker_access import repository_on
 from shoal.model.actions import Action
@@ -119,16 +121,20 @@ class MoveDriver:
             await self._streams.open_together((move.source_id, move.target_id))
             checked = replace(move, shared=await find_shared_folders(self._work, move))
             measured = await self._streams.request(move.source_id, calls.CheckSource(volumes=checked.copied))
+        seeded = seeded_sources(self._store.view, checked)
         check = calls.CheckTarget(
             move_id=move.id,
             volumes=checked.copied,
-            size_bytes=measured.size_bytes,
+            size_bytes=0 if set(checked.copied) <= set(seeded) else measured.size_bytes,
             revisions=self._revisions(move) if move.source_id != move.target_id else (),
             is_restore=move.is_restore,
             is_import=move.is_import,
             is_from_pool=move.is_from_pool,
+            outdated=tuple(to_set_aside(self._store.view, checked.copied, move.target_id)),
         )
         await self._streams.request(move.target_id, check)
+        # now, since nothing but a pass may change the copy once the passes have begun
+        await seed_from_standby_copy(self._work, move, seeded)
         checked = replace(checked, phase=Phase.COPYING, size_bytes=measured.size_bytes, labels=measured.labels)
         await self._write(move, lambda view: [MOVES.put(view, move.id, checked)])
 
@@ -299,6 +305,7 @@ class MoveDriver:
             await self._make_pass(move, is_last=True)
         adopt = calls.AdoptCopies(move_id=move.id, volumes=move.copied, replaces=move.is_restore, labels=move.labels)
         adopt = replace(adopt, options=steps.options_of_bound_folders(self._work.store.view, move))
+        adopt = replace(adopt, outdated=to_set_aside(self._store.view, move.copied, move.target_id))
         await self._streams.request(move.target_id, adopt)
         try:
             await self._until(lambda view: _unlisted(view, move, move.target_id, are_there=True), LISTING_SECONDS)

@@ -232,7 +232,7 @@ FAILED_TRANSFER = Cause("failed-transfer", kinds.MOVE, "volume {name} was not {w
 
 # -- standby copies
 FAILING_POOL = Cause("failing-pool", kinds.STANDBY, "node {name} can't use its pool: {why}",
-    meaning="A node can't make or mount its pool. Tasks whose data is in it wait.",
+    meaning="A node can't make, mount or write to its pool. Tasks whose data is in it wait or fail, until a failover.",
     steps=(RemedyStep("remove the cause; the node keeps trying"),),
     over="the pool of node {name} no longer fails", key="{id}/pool", may_pass=True)
 FULL_POOL = Cause("full-pool", kinds.STANDBY, "the pool of node {name} is nearly full, and has no room to grow",
@@ -248,6 +248,18 @@ LAGGING_STANDBY = Cause("lagging-standby", kinds.STANDBY, "the standby copy of {
 NO_STANDBY = Cause("no-standby", kinds.STANDBY, "{what} has no standby copy: {why}",
     meaning="Standby copies are on, but some data has none.",
     steps=(RemedyStep("if that is meant:", "shoal finding accept standby {name}"),), severity=RISK, key="{key}/none")
+LOST_STANDBY = Cause("lost-standby", kinds.STANDBY, "{what} has no standby copy: {why}",
+    meaning="For over a minute, no other node could take a copy of data. The next loss of a host would lose it.",
+    explained_by=(NODE_DOWN, DAMAGED_DATA), effect="{what} has no standby copy meanwhile",
+    steps=(RemedyStep("if that is meant:", "shoal finding accept standby {name}"),),
+    over="{what} has a standby copy again", key="{key}/none", may_pass=True)
+LOST_WRITES = Cause("lost-writes", kinds.FAILOVER,
+    "{what} went on from its copy on {target}; writes {period} are lost",
+    meaning="Data was failed over. The old host keeps its data until a week after it has returned and you have "
+    "accepted this.",
+    steps=(RemedyStep("a week after you accept this, {name} deletes that data:",
+                      "shoal finding accept failover {name}"),),
+    over="the failover from {name} is settled", key="{failover_id}")
 REFUSED_FAILOVER = Cause("refused-failover", kinds.STANDBY, "a failover of {what} would fail: {why}",
     meaning="The standby node has the data, but couldn't run its services.",
     steps=(RemedyStep("if they may wait for their host:", "shoal finding accept standby {name}"),),
@@ -257,8 +269,8 @@ MISSED_SNAPSHOT = Cause("missed-snapshot", kinds.STANDBY, "{name} has no snapsho
     steps=(RemedyStep("if that update has damaged data, restore a backup; otherwise:",
                       "shoal finding accept standby {name}"),), severity=RISK, key="{name}/snapshot")
 MANUAL_FAILOVER = Cause("manual-failover", kinds.STANDBY, "a failover of node {name} would wait for a person: {why}",
-    meaning="A node has no lease in spite of `--standby-failover`.",
-    steps=(RemedyStep("have three managers that can run its services"),), severity=RISK, key="{id}/lease")
+    meaning="Data of a node has no lease in spite of `--standby-failover`. It keeps running if that node is cut off.",
+    steps=(RemedyStep("have three managers that are up, and can run its services"),), severity=RISK, key="{id}/lease")
 UNWRITTEN_DATA = Cause("unwritten-data", kinds.STANDBY,
     "a failover of service {name} can lose up to an hour: its Redis only writes to the disk from time to time",
     meaning="A standby copy only has what a program has written to its disk.",

@@ -18,6 +18,7 @@ from shoal.model.objects import Config, Revision, Secret, Task
 from shoal.model.volumes.kinds import Sighting
 from shoal.model.volumes.moves import Progress
 from shoal.model.volumes.pool_calls import PoolCall, PoolResponse
+from shoal.model.volumes.standby import LeaseTerms
 
 # Unacknowledged pieces of a copy in each direction. With their acknowledgements they fit into a stream's inbox.
 MAX_COPY_FRAMES = 4
@@ -181,7 +182,10 @@ class CheckSource(Struct, Call[Measured], tag="check-source"):
 
 
 class CheckTarget(Struct, Call[Done], tag="check-target"):
-    """Checks that the node can receive so much, and pulls the images of the revisions."""
+    """Checks that the node can receive so much, and pulls the images of the revisions.
+
+    `outdated`: those of its own volumes and folders that a move may replace.
+    """
 
     move_id: str
     volumes: tuple[str, ...]
@@ -190,6 +194,7 @@ class CheckTarget(Struct, Call[Done], tag="check-target"):
     is_restore: bool = False
     is_import: bool = False
     is_from_pool: bool = False
+    outdated: tuple[str, ...] = ()
 
 
 class ReceiveCopy(Struct, Call[Done], tag="receive-copy"):
@@ -252,6 +257,8 @@ class PackArchive(Struct, Call[Done], tag="pack-archive"):
     stop_seconds: float
     # the node refuses it if its stamp shows damage
     is_checked: bool = False
+    # if it is the data that was set aside under this time
+    set_aside_at_ns: int = 0
 
 
 class RemoveVolumes(Struct, Call[Done], tag="remove-volumes"):
@@ -266,6 +273,14 @@ class RemoveCopies(Struct, Call[CopiesRemoved], tag="remove-copies"):
     volumes: tuple[str, ...]
 
 
+class RemoveOutdated(Struct, Call[Done], tag="remove-outdated"):
+    """Deletes what a failover has left: that which was set aside under its time, and that which is still `in_place`."""
+
+    sources: tuple[str, ...]
+    set_aside_at_ns: int
+    in_place: tuple[str, ...] = ()
+
+
 class AdoptCopies(Struct, Call[Done], tag="adopt-copies"):
     """Makes the copies the node's volumes. `replaces`: existing ones become old copies.
 
@@ -278,6 +293,8 @@ class AdoptCopies(Struct, Call[Done], tag="adopt-copies"):
     labels: dict[str, dict[str, str]] = {}
     # of the volumes that show a folder, for a node that has yet to create them
     options: dict[str, dict[str, str]] = {}
+    # the node's data that is replaced in any case, each with the time that names its next place, or 0 for now
+    outdated: dict[str, int] = {}
 
 
 class DiscardCopies(Struct, Call[Done], tag="discard-copies"):
@@ -390,9 +407,10 @@ class OfferLeases(Struct, Call[Done], tag="offer-leases"):
 
 
 class GrantLeases(Struct, Call[Done], tag="grant-leases"):
-    """Lets tasks run for so long, by their ids."""
+    """Lets tasks run for so long, by their ids, and renews, changes or ends the lease of the `pool`."""
 
     durations_ns: dict[str, int]
+    pool: LeaseTerms | None = None
 
 
 # -- in both directions
@@ -453,6 +471,7 @@ DataCall = (
     | PackArchive
     | RemoveVolumes
     | RemoveCopies
+    | RemoveOutdated
     | AdoptCopies
     | DiscardCopies
     | RetireVolumes

@@ -68,6 +68,9 @@ class Move(Struct):
     renamed_sources: dict[str, str] = {}
     # for a failover: the services, such as a migration, whose work the standby copy lacks
     repeated_steps: tuple[str, ...] = ()
+    # for a failover of data: as in `PastFailover`
+    lost_from_ns: int = 0
+    lost_until_ns: int = 0
 
     @property
     def is_restore(self) -> bool:

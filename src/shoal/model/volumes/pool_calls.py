@@ -9,7 +9,7 @@ from shoal.model.volumes.standby import LeaseTerms, NodePool, PoolSnapshot
 
 
 class PoolFound(Struct, tag="pool-found"):
-    """`pool` is None if the node has none. `has_lease`: it would stop its writers without renewals."""
+    """`pool` is None if the node has none. `has_lease` tells a leader of 0.9 that it has to renew or end one."""
 
     pool: NodePool | None = None
     snapshots: tuple[PoolSnapshot, ...] = ()
@@ -24,7 +24,10 @@ class SnapshotTaken(Struct, tag="snapshot-taken"):
 
 
 class PromiseAge(Struct, tag="promise-age"):
+    """`age_ns`: the least time since the last promise. `at_ns`: its stored time; 0 if there was none."""
+
     age_ns: int
+    at_ns: int | None = None
 
 
 # -- from the leader
@@ -46,11 +49,13 @@ class ReadPool(Struct, Call[PoolFound], tag="read-pool"):
 class TendPool(Struct, Call[PoolFound], tag="tend-pool"):
     """Has the node make its pool, or remove it once no volume or folder is in it, and drop needless snapshots.
 
-    `standby_keys`: the copies that the node sends or holds.
+    `standby_keys`: the copies that the node sends or holds. `needed`: what services have in its pool, and others a
+    copy of.
     """
 
     is_wanted: bool
     standby_keys: tuple[str, ...] = ()
+    needed: tuple[str, ...] = ()
 
 
 class MoveWithinNode(Struct, Call[Done], tag="move-within-node"):
@@ -127,7 +132,7 @@ class KeepAsReplaced(Struct, Call[Done], tag="keep-as-replaced"):
 
 
 class OfferPoolLease(Struct, Call[Done], tag="offer-pool-lease"):
-    """The lease of the next `GrantPoolLease` on this stream counts from before that answer."""
+    """Between releases 0.9 and 0.10, this and `GrantPoolLease` do what `OfferLeases` and `GrantLeases.pool` do."""
 
 
 class GrantPoolLease(Struct, Call[Done], tag="grant-pool-lease"):

@@ -63,6 +63,8 @@ class NodePool(Struct):
     Attributes:
         stacks: by volume or folder in the pool, the stack with whose data it is copied.
         error: why the pool can't be used.
+        is_dead: its data can't be read or written, and that isn't for lack of space.
+        replaced: the volumes of which the node keeps earlier data.
         move_errors: by volume or folder, why it couldn't enter or leave the pool.
         with_subvolumes: the volumes and folders in which a task has made a subvolume, which snapshots leave out.
         unchanged_files: the single files that are as a project has sent them, and so need no copy.
@@ -70,6 +72,8 @@ class NodePool(Struct):
 
     stacks: dict[str, str] = {}
     error: str = ""
+    is_dead: bool = False
+    replaced: tuple[str, ...] = ()
     is_short_of_space: bool = False
     move_errors: dict[str, str] = {}
     with_subvolumes: tuple[str, ...] = ()
@@ -85,6 +89,7 @@ class Standby(Struct):
         error: why the last round has failed.
         refused_by: the node that last couldn't take the copy.
         start_obstacles: by service, why the standby node couldn't start it, as when it can't get its image.
+        movable: with automatic failovers, those of `sources` whose services the standby node could run.
         orphaned_at_ns: when its node was removed from the swarm.
     """
 
@@ -97,6 +102,7 @@ class Standby(Struct):
     error: str = ""
     refused_by: str = ""
     start_obstacles: dict[str, str] = {}
+    movable: tuple[str, ...] = ()
     orphaned_at_ns: int = 0
 
     @property
@@ -134,11 +140,16 @@ class LastCopy(Struct):
 class PoolLease(Struct):
     """A node's writers stop this long after it has last heard from the leader or from one of `promiser_ids`.
 
-    `error`: why the node has no lease after all.
+    Attributes:
+        sources: the volumes and folders whose writers it binds, as the node has confirmed; None for the whole pool.
+        has_fence: the kernel enforces it too.
+        error: why the node has no lease after all.
     """
 
     duration_ns: int
     promiser_ids: tuple[str, ...] = ()
+    sources: tuple[str, ...] | None = None
+    has_fence: bool = False
     error: str = ""
 
 
@@ -147,6 +158,38 @@ class LeaseTerms(Struct):
 
     duration_ns: int = 0
     promiser_addresses: tuple[str, ...] = ()
+    sources: tuple[str, ...] | None = None
+    has_fence: bool = False
+
+
+class Renewal(Struct):
+    """When a leader has last renewed a pool's lease. If the node is lost: when its failover is due, or why it isn't."""
+
+    at_ns: int
+    failover_at_ns: int = 0
+    obstacle: str = ""
+
+
+class PastFailover(Struct):
+    """A failover that is done. It lasts as long as its finding, and as the data that it has left on the old node.
+
+    Attributes:
+        ranks: by volume or folder, that of its last binding to the old node. A higher one means other data.
+        lost_from_ns, lost_until_ns: the writes of this period are lost. It has no end if no lease has stopped them.
+        done_at_ns: also names the place of the old data, if other data has had to replace it.
+        returned_at_ns: when the old node was back with a working pool.
+    """
+
+    id: str
+    source_id: str
+    source_name: str
+    target_name: str
+    services: tuple[str, ...]
+    ranks: dict[str, int]
+    lost_from_ns: int
+    lost_until_ns: int
+    done_at_ns: int
+    returned_at_ns: int = 0
 
 
 class FailoverPlan(Struct):
@@ -165,9 +208,12 @@ class FailoverPlan(Struct):
     move_id: str = ""
 
 
-# both by the node's id
+# by the node's id
 NODE_POOLS = RecordKind("pool", NodePool)
 POOL_LEASES = RecordKind("pool-lease", PoolLease)
+RENEWALS = RecordKind("pool-renewal", Renewal)
+# by the id of its move
+PAST_FAILOVERS = RecordKind("past-failover", PastFailover)
 # by `LastCopy.key`
 LAST_COPIES = RecordKind("last-copy", LastCopy)
 # by stack

@@ -30,6 +30,7 @@ NEW_SET, DELETE_SET, NEW_ELEMENT, GET_ELEMENT, DELETE_ELEMENT = 9, 11, 12, 13, 1
 # families of tables, beside AF_INET and AF_INET6: both versions of IP, and hooks of one device
 FAMILY_INET, FAMILY_NETDEV = 1, 5
 HOOK_INPUT, HOOK_OUTPUT, HOOK_POSTROUTING, PRIORITY_NAT, POLICY_ACCEPT = 1, 3, 4, -100, 1
+HOOK_PREROUTING, PRIORITY_RAW, POLICY_DROP = 0, -300, 0
 
 # attributes of tables, chains, rules, sets and elements
 TABLE_NAME = 1
@@ -42,13 +43,14 @@ SET_NAME, SET_FLAGS, SET_KEY_TYPE, SET_KEY_BYTES, SET_DATA_TYPE, SET_DATA_BYTES,
 SET_DESCRIPTION, DESCRIPTION_SIZE = 9, 1
 ELEMENTS_SET_NAME, ELEMENTS_LIST, ELEMENTS_SET_ID = 2, 3, 4
 LIST_ITEM = 1
-ELEMENT_KEY, ELEMENT_DATA = 1, 2
+ELEMENT_KEY, ELEMENT_DATA, ELEMENT_TIMEOUT = 1, 2, 4
 DATA_VALUE, DATA_VERDICT = 1, 2
 VERDICT_CODE, VERDICT_CHAIN = 1, 2
 
 # types of keys and values, as `nft` numbers them; a concatenation shifts the first type by TYPE_BITS
 TYPE_VERDICT, TYPE_INTEGER, TYPE_IPV4, TYPE_IPV6, TYPE_MARK, TYPE_BITS = 0xFFFFFF00, 4, 7, 8, 19, 6
-SET_ANONYMOUS, SET_CONSTANT, SET_MAP, SET_DYNAMIC = 0x1, 0x2, 0x8, 0x20
+SET_ANONYMOUS, SET_CONSTANT, SET_MAP, SET_TIMEOUT, SET_DYNAMIC = 0x1, 0x2, 0x8, 0x10, 0x20
+TYPE_NF_PROTO = 2
 ACCEPT = nest(DATA_VERDICT, attribute(VERDICT_CODE, struct.pack(">I", POLICY_ACCEPT)))
 VERDICT_GOTO = -4 & 0xFFFFFFFF
 # the kernel puts a number in the place of %d
@@ -76,6 +78,11 @@ def goto(chain: str) -> bytes:
 def element(key: bytes, data: bytes | None = None) -> bytes:
     """Encode an element of a set or, with data, of a map."""
     return nest(LIST_ITEM, nest(ELEMENT_KEY, value(key)), *([] if data is None else [nest(ELEMENT_DATA, data)]))
+
+
+def expiring_element(key: bytes, timeout_ms: int) -> bytes:
+    """Encode an element of a set with the flag `timeout`."""
+    return nest(LIST_ITEM, nest(ELEMENT_KEY, value(key)), attribute(ELEMENT_TIMEOUT, struct.pack(">Q", timeout_ms)))
 
 
 class Batch:
@@ -112,8 +119,15 @@ class Batch:
 
     def add_nat_chain(self, name: str, priority: int = PRIORITY_NAT, hook_number: int = HOOK_OUTPUT) -> None:
         """Add a base chain: `type nat hook HOOK priority PRIORITY; policy accept;`."""
+        self._add_base_chain(name, "nat", hook_number, priority, POLICY_ACCEPT)
+
+    def add_dropping_chain(self, name: str, hook_number: int) -> None:
+        """Add a base chain: `type filter hook HOOK priority raw; policy drop;`."""
+        self._add_base_chain(name, "filter", hook_number, PRIORITY_RAW, POLICY_DROP)
+
+    def _add_base_chain(self, name: str, type_name: str, hook_number: int, priority: int, policy_number: int) -> None:
         hook = attribute(HOOK_NUMBER, big_endian(hook_number)), attribute(HOOK_PRIORITY, big_endian(priority))
-        policy, kind = attribute(CHAIN_POLICY, big_endian(POLICY_ACCEPT)), attribute(CHAIN_TYPE, text("nat"))
+        policy, kind = attribute(CHAIN_POLICY, big_endian(policy_number)), attribute(CHAIN_TYPE, text(type_name))
         self._add(NEW_CHAIN, CREATE, attribute(CHAIN_NAME, text(name)), nest(CHAIN_HOOK, *hook), policy, kind)
 
     def flush_chain(self, name: str) -> None:
@@ -143,9 +157,9 @@ class Batch:
         )
         return self._set_id
 
-    def add_set(self, name: str, key: tuple[int, int]) -> None:
+    def add_set(self, name: str, key: tuple[int, int], flags: int = 0) -> None:
         """Add a set. `key`: type and length in bytes."""
-        self._add_set(text(name), 0, key)
+        self._add_set(text(name), flags, key)
 
     def add_dynamic_set(self, name: str, key: tuple[int, int], max_elements: int) -> None:
         """Add a set that rules fill."""
@@ -178,6 +192,10 @@ class Batch:
     def delete_elements(self, name: str, elements: Sequence[bytes]) -> None:
         """Delete elements from a set or map; each must be there."""
         self._add_elements(text(name), elements, command=(DELETE_ELEMENT, 0))
+
+    def flush_set(self, name: str) -> None:
+        """Delete all elements of a set."""
+        self._add(DELETE_ELEMENT, 0, attribute(ELEMENTS_SET_NAME, text(name)))
 
     def _add_elements(
         self, name: bytes, elements: Sequence[bytes], *parts: bytes, command: tuple[int, int] = (NEW_ELEMENT, CREATE)

@@ -33,9 +33,14 @@ def equals(raw: bytes) -> bytes:
     return _expression("cmp", _numbers(REGISTER_1, _COMPARE_EQUAL), nest(3, value(raw)))
 
 
+def meta(key: int) -> bytes:
+    """Load `meta KEY` into register 1."""
+    return _expression("meta", _numbers(REGISTER_1, key))
+
+
 def meta_equals(key: int, number: int) -> bytes:
     """Encode `meta KEY NUMBER`, for keys of one byte."""
-    return _expression("meta", _numbers(REGISTER_1, key)) + equals(bytes([number]))
+    return meta(key) + equals(bytes([number]))
 
 
 def payload(header: int, offset: int, length: int, register: int = REGISTER_1) -> bytes:

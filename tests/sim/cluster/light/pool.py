@@ -1,4 +1,4 @@
-"""The pool of a simulated host. The leader's side is the real one; a snapshot is a copy of the rows."""
+"""The pool of a simulated host. The leader's side and the lease are the real ones; a snapshot is a copy of the rows."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import asyncio
 import contextlib
 import json
 from collections.abc import Collection
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from shoal.agent.standby.lease import LeaseFiles, NodeLease
 from shoal.agent.standby.pooling import new_sources
 from shoal.agent.volumes.pieces import Receive
 from shoal.agent.volumes.users import users
@@ -15,6 +17,7 @@ from shoal.core.data.standby.copies import needless_snapshots
 from shoal.core.services.data_sources import is_folder
 from shoal.core.services.stack import stack_label
 from shoal.errors import Conflict, NotFound
+from shoal.manager.leases.promises import Promises
 from shoal.model.base import Done, replace
 from shoal.model.containers.container import RunStatus
 from shoal.model.volumes import calls, pool_calls
@@ -28,19 +31,31 @@ if TYPE_CHECKING:
 Rows = dict[str, list]
 
 
+def lease_end_file(host: Any) -> Path:
+    """A power cut removes it."""
+    return Path(f"{host.name}-lease-end.json")
+
+
 class PoolDisk:
-    """What outlasts a daemon. `stacks`: of the sources in the pool. `unchanged_files`: as a test says."""
+    """What outlasts a daemon. `stacks`: of the sources in the pool.
+
+    A test says which sources are `single_files` and `unchanged_files`, whether the pool `is_dead`, and whether it
+    `lacks_room` for copies. `set_aside`: the rows of outdated volumes, by their names and times.
+    """
 
     def __init__(self) -> None:
-        self.exists = False
+        self.exists = self.is_dead = self.lacks_room = False
+        self.set_aside: dict[tuple[str, int], list] = {}
         self.stacks: dict[str, str] = {}
+        self.single_files: tuple[str, ...] = ()
         self.unchanged_files: tuple[str, ...] = ()
         self.snapshots: dict[str, tuple[PoolSnapshot, Rows]] = {}
+        self.daemon: Pool | None = None
         self.replaced: list[tuple[str, list]] = []
 
 
 class Pool:
-    """Answers the leader's requests, and is the `TaskPool` of the node's tasks. It has no lease."""
+    """Answers the leader's requests, and is the `TaskPool` of the node's tasks."""
 
     def __init__(self, host: Any, daemon: Daemon, parts: Any) -> None:
         self._host, self._daemon, self._parts = host, daemon, parts
@@ -49,8 +64,22 @@ class Pool:
         self._arrived: dict[str, Rows] = {}
         # by move: the stacks of the copies that are in the pool
         self._staged: dict[str, dict[str, str]] = {}
+        # in the test's directory, and only written with automatic failovers
+        files = LeaseFiles(terms=Path(f"{host.name}-lease.json"), end=lease_end_file(host))
+        self.lease = NodeLease(host.engine, host.clock, self._stacks, files, self._ask_for_promise)
+        self.promises = Promises(host.clock, Path(f"{host.name}-promises.json"))
+        self._asking = asyncio.create_task(self.lease.run())
+        self._disk.daemon = self
         if self._disk.exists:
             parts.pool = self
+
+    async def _ask_for_promise(self, address: str) -> None:
+        world = self._host._world
+        other = next(each for each in world.hosts if each.address == address)
+        await asyncio.sleep(world.network.delay(self._host.machine, other.machine))
+        if not other.is_well or not world.network.carries_both_ways(self._host.machine, other.machine):
+            await asyncio.Event().wait()
+        await other.volumes.pool.daemon.promises.give(world.judge.store.view, self._host.node_id, other.clock.now_ns())
 
     async def handle(self, end: NodeEnd, receive: Receive, call: pool_calls.PoolCall) -> None:
         answer = await getattr(self, f"_{call.__struct_config__.tag.replace('-', '_')}")(call, end, receive)
@@ -67,14 +96,17 @@ class Pool:
         sources = new_sources(task, spec, container) if self._is_wanted else ()
         stamps = await self._parts.stamps.check(sources)
         for source in sources:
-            if source not in stamps and source not in self._disk.unchanged_files:
+            if source not in stamps and source not in (*self._disk.single_files, *self._disk.unchanged_files):
                 self._disk.stacks.setdefault(source, stack_label(spec))
 
-    async def bind_to_lease(self, *_: object) -> None:
-        pass
+    async def await_lease(self, container: Any, waiting: Any) -> None:
+        await self.lease.await_lease(container, waiting)
 
-    def has_lost_lease(self, _container_id: str) -> bool:
-        return False
+    async def bind_to_lease(self, container: Any) -> None:
+        await self.lease.bind(container)
+
+    def has_lost_lease(self, container_id: str) -> bool:
+        return self.lease.has_ended(container_id)
 
     # -- for the leader
 
@@ -82,18 +114,28 @@ class Pool:
         # only some simulations give folders any files
         return {name: stack for name, stack in self._disk.stacks.items() if is_folder(name) or self._daemon._has(name)}
 
+    async def _read_promise(self, call: pool_calls.ReadPromise, *_: object) -> pool_calls.PromiseAge:
+        return self.promises.last(call.node_id)
+
+    def _require_life(self) -> None:
+        if self._disk.is_dead:
+            raise Conflict(f"the pool of {self._host.name} is read-only")
+
     async def _check_pool(self, *_: object) -> None:
         pass
 
     async def _read_pool(self, *_: object) -> pool_calls.PoolFound:
         if not self._disk.exists:
             return pool_calls.PoolFound()
-        pool = NodePool(stacks=self._stacks(), unchanged_files=self._disk.unchanged_files)
+        replaced = tuple(sorted({name for name, _ in self._disk.set_aside}))
+        pool = NodePool(stacks=self._stacks(), unchanged_files=self._disk.unchanged_files, replaced=replaced)
         snapshots = sorted((each for each, _ in self._disk.snapshots.values()), key=lambda each: each.at_ns)
         return pool_calls.PoolFound(pool=pool, snapshots=tuple(snapshots))
 
     async def _tend_pool(self, call: pool_calls.TendPool, *_: object) -> pool_calls.PoolFound:
         self._is_wanted, self._parts.pool = call.is_wanted, self
+        if self._disk.is_dead:
+            return pool_calls.PoolFound(pool=NodePool(error="it has turned read-only", is_dead=bool(call.needed)))
         self._disk.exists = call.is_wanted or bool(self._stacks())
         snapshots, now_ns = (await self._read_pool()).snapshots, self._host.clock.now_ns()
         for snapshot in needless_snapshots(snapshots, self._host.node_id, call.standby_keys, now_ns):
@@ -102,6 +144,8 @@ class Pool:
 
     async def _move_within_node(self, call: pool_calls.MoveWithinNode, end: NodeEnd, receive: Receive) -> None:
         due = {name: stack for name, stack in call.stacks.items() if (name in self._stacks()) == call.is_leaving}
+        if not set(due).isdisjoint(self._disk.single_files):
+            raise Conflict("it is a single file")
         await end.send(Done())
         await receive()
         async with self._parts.gates.holding(tuple(due)):
@@ -127,6 +171,7 @@ class Pool:
         return PoolSnapshot(id=self._host.ids.new(), stack=stack, sources=sources, **fields), rows
 
     async def _send_snapshot(self, call: pool_calls.SendSnapshot, end: NodeEnd, receive: Receive) -> None:
+        self._require_life()
         snapshot, rows = self._snapshot(call.stack, call.left_behind, at_ns=call.at_ns)
         if lacking := set(call.required) - rows.keys():
             raise Conflict(f"{lacking} is missing from the pool of {self._host.name}")
@@ -135,6 +180,9 @@ class Pool:
         await exchange(end, receive, json.dumps(rows).encode())
 
     async def _receive_snapshot(self, call: pool_calls.ReceiveSnapshot, end: NodeEnd, receive: Receive) -> None:
+        self._require_life()
+        if self._disk.lacks_room:
+            raise Conflict(f"too little space on {self._host.name}")
         await end.send(Done())
         self._arrived[call.snapshot.id] = json.loads(await exchange(end, receive, b"ready"))
 
@@ -161,6 +209,7 @@ class Pool:
                 self._disk.replaced.append((call.source, rows[call.source]))
 
     async def _clone_snapshot(self, call: pool_calls.CloneSnapshot, *_: object) -> None:
+        self._require_life()
         if call.snapshot_id not in self._disk.snapshots:
             raise NotFound(f"{self._host.name} no longer has snapshot {call.snapshot_id[:8]}")
         snapshot, rows = self._disk.snapshots[call.snapshot_id]

@@ -86,7 +86,7 @@ class Daemon:
 
     async def handle(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> None:
         if isinstance(call, calls.OfferLeases):
-            await handle_leases(self._parts, end, receive)
+            await handle_leases(self._parts, end, receive, self._pool.lease.grant)
             return
         if isinstance(call, calls.LookAtData):
             await end.send(await self._parts.stamps.sight(call))
@@ -115,6 +115,9 @@ class Daemon:
 
     async def _check_source(self, _call: calls.CheckSource, *_: object) -> calls.Measured:
         return calls.Measured(size_bytes=1)
+
+    async def _apply_files(self, *_: object) -> None:
+        pass
 
     async def _check_target(self, _call: calls.CheckTarget, *_: object) -> None:
         pass
@@ -152,9 +155,14 @@ class Daemon:
         for name in (
             each for each in call.volumes if not (self._has(each) and host.volumes.origins.get(each) == call.move_id)
         ):
-            if call.move_id not in self._copies or (self._has(name) and not call.replaces):
+            if call.move_id not in self._copies or (
+                self._has(name) and not call.replaces and name not in call.outdated
+            ):
                 raise Conflict("the copy is gone, or its name is taken")
             self._refuse_writers(name)
+            if name in call.outdated:
+                at_ns = call.outdated[name] or host.clock.now_ns()
+                host.volumes.pool.set_aside[name, at_ns] = host.volumes.rows.get(name, [])
             if not is_folder(name):
                 await host.engine.volumes.create(VolumeRequest(name=name))
             host.volumes.rows[name], host.volumes.origins[name] = self._copies[call.move_id][name], call.move_id
@@ -178,8 +186,14 @@ class Daemon:
     async def _remove_volumes(self, call: calls.RemoveVolumes, *_: object) -> None:
         await self._retire_volumes(calls.RetireVolumes(volumes=call.volumes))
 
-    async def _remove_copies(self, _call: calls.RemoveCopies, *_: object) -> calls.CopiesRemoved:
-        return calls.CopiesRemoved(count=0)
+    async def _remove_copies(self, call: calls.RemoveCopies, *_: object) -> calls.CopiesRemoved:
+        set_aside = self._host.volumes.pool.set_aside
+        return calls.CopiesRemoved(count=len([set_aside.pop(key) for key in list(set_aside) if key[0] in call.volumes]))
+
+    async def _remove_outdated(self, call: calls.RemoveOutdated, *_: object) -> None:
+        await self._retire_volumes(calls.RetireVolumes(volumes=call.in_place))
+        for name in call.sources:
+            self._host.volumes.pool.set_aside.pop((name, call.set_aside_at_ns), None)
 
     async def remove(self, name: str) -> None:
         await self._host.engine.volumes.remove(name)

@@ -11,12 +11,13 @@ from collections.abc import Iterator, Sequence
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.standby.pooling import data_on, has_data_on, is_standby_on, pooled_of_stack
-from shoal.core.data.volumes.moves.groups import group_of
+from shoal.core.data.volumes.moves.groups import Groups
 from shoal.core.data.volumes.moves.obstacles import conflicting_move
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_source
 from shoal.core.settings.swarm import STANDBY_FAILOVER
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.silent_nodes import down_since_ns
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import replace
@@ -49,6 +50,13 @@ def possible_keys(view: SwarmView) -> set[str]:
     return of_pools.union(map(STANDBYS.key_of, view.records(STANDBYS.topic)))
 
 
+def standbys_of(view: SwarmView, node_id: str) -> list[Standby]:
+    """Return the copies of a node that have data which a slot still needs."""
+    catalog = Catalog(view)
+    of_node = (standby for _, standby in sorted(STANDBYS.all(view).items()) if standby.node_id == node_id)
+    return [each for each in of_node if not each.standby_id or has_data_on(catalog, each.sources, node_id)]
+
+
 def wanted_standby(view: SwarmView, key: str, now_ns: int) -> Standby | None:
     """Return the record that there should be under a key. A copy stays as long as a slot needs what it has."""
     if not is_standby_on(view):
@@ -66,15 +74,21 @@ def wanted_standby(view: SwarmView, key: str, now_ns: int) -> Standby | None:
 def sources_to_copy(view: SwarmView, standby: Standby) -> tuple[str, ...]:
     """Return what the next copy must have: the data in the pool, and what the last copy has that a service misses."""
     catalog, pooled = Catalog(view), pooled_of_stack(view, standby.node_id, standby.stack)
+    return data_on(catalog, sorted({*pooled, *vanished_sources(view, standby)}), standby.node_id)
+
+
+def vanished_sources(view: SwarmView, standby: Standby) -> tuple[str, ...]:
+    """Return what a copy has and a service mounts, but their node no longer has."""
+    catalog = Catalog(view)
     missed = [source for source in standby.sources if _is_missed(view, catalog, source, standby.node_id)]
-    return data_on(catalog, sorted({*pooled, *missed}), standby.node_id)
+    return data_on(catalog, missed, standby.node_id)
 
 
 def _is_missed(view: SwarmView, catalog: Catalog, source: str, node_id: str) -> bool:
-    copy = catalog.copy_on(source, node_id)
+    if catalog.copy_on(source, node_id).state != CopyState.LOST:
+        return False
     bindings = catalog.bindings_in_force(source)
-    is_mounted = any(has_source(view.service_named(each.service_name), each.slot, source) for each in bindings)
-    return is_mounted and copy.state == CopyState.LOST and not copy.is_accepted
+    return any(has_source(view.service_named(each.service_name), each.slot, source) for each in bindings)
 
 
 def reason_to_keep_copy(view: SwarmView, standby: Standby, sources: tuple[str, ...]) -> str:
@@ -85,17 +99,18 @@ def reason_to_keep_copy(view: SwarmView, standby: Standby, sources: tuple[str, .
     return damage_obstacle(view, sources, standby.node_id)
 
 
-def services_of_copy(view: SwarmView, standby: Standby) -> list[Service]:
+def services_of_copy(view: SwarmView, groups: Groups, standby: Standby) -> list[Service]:
     sources = standby.sources or sources_to_copy(view, standby)
-    by_id = {user.service.id: user.service for user in group_of(view, sources, standby.node_id).users}
+    by_id = {user.service.id: user.service for user in groups.of(sources, standby.node_id).users}
     return list(by_id.values())
 
 
 def standby_services(view: SwarmView, node_id: str) -> Iterator[Service]:
     """Yield the services that a failover would bring to a node. It pulls their images beforehand."""
-    for standby in STANDBYS.all(view).values():
-        if standby.standby_id == node_id:
-            yield from services_of_copy(view, standby)
+    held = [standby for standby in STANDBYS.all(view).values() if standby.standby_id == node_id]
+    if held:
+        groups = Groups(view)
+        yield from (service for standby in held for service in services_of_copy(view, groups, standby))
 
 
 def choose_standby(view: SwarmView, standby: Standby, now_ns: int, services: Sequence[Service]) -> Node | None:
@@ -113,7 +128,7 @@ def choose_standby(view: SwarmView, standby: Standby, now_ns: int, services: Seq
             return False
         if node.spec.availability == Availability.DRAIN and node.id != standby.standby_id:
             return False
-        is_given_up = is_down(node) and now_ns - node.meta.updated_at_ns > STANDBY_PATIENCE_NS
+        is_given_up = is_down(node) and now_ns - down_since_ns(view, node) > STANDBY_PATIENCE_NS
         return node.status.state == NodeState.READY or (node.id == standby.standby_id and not is_given_up)
 
     def rank(node: Node) -> tuple[int, ...]:

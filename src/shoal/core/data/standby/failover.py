@@ -7,17 +7,21 @@ from typing import NamedTuple
 
 from shoal.core.data.backups.restores import refuse_other_users
 from shoal.core.data.copies.catalog import Catalog
-from shoal.core.data.standby.pooling import data_on, has_data_on, is_pooled
+from shoal.core.data.standby.copies import standbys_of
+from shoal.core.data.standby.leases import binds, is_recent
+from shoal.core.data.standby.pooling import data_on, is_pooled
 from shoal.core.data.standby.resent_files import data_to_copy, groups_without_data, resent_files, target_without_data
 from shoal.core.data.volumes.inventory import Inventory
-from shoal.core.data.volumes.moves.groups import Group, group_of
+from shoal.core.data.volumes.moves.groups import Group, Groups
 from shoal.core.data.volumes.moves.obstacles import node_obstacle, placement_obstacle
 from shoal.core.data.volumes.moves.requests import refuse_conflicting_move
 from shoal.core.data.volumes.ties import tied_together
-from shoal.core.services.data_sources import is_part_of
+from shoal.core.services.data_sources import is_part_of, mounted_data, overlap
 from shoal.core.services.declarations import newest_deployment
 from shoal.core.services.stack import stack_label
+from shoal.core.settings.service import FAILOVER
 from shoal.core.tasks.data_texts import source_text
+from shoal.core.tasks.silent_nodes import down_since_ns
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
 from shoal.lib.units import moment_text
@@ -27,7 +31,7 @@ from shoal.model.stacks.deployed_services import ServiceKind
 from shoal.model.stacks.effects import Effect, Kind
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import Move
-from shoal.model.volumes.standby import POOL, STANDBYS, FailoverPlan, PoolSnapshot, Standby
+from shoal.model.volumes.standby import POOL, STANDBYS, FailoverPlan, PoolLease, PoolSnapshot, Standby
 
 
 class Failover(NamedTuple):
@@ -35,6 +39,14 @@ class Failover(NamedTuple):
 
     plan: FailoverPlan
     move: Move | None = None
+
+
+class EndedLease(NamedTuple):
+    """What an automatic failover relies on: a lease, its last renewal, and a time by which its writers had stopped."""
+
+    lease: PoolLease
+    renewed_at_ns: int
+    ended_at_ns: int
 
 
 class Part(NamedTuple):
@@ -53,43 +65,53 @@ class Part(NamedTuple):
         return self.obstacle or self.doubt
 
 
-def standbys_of(view: SwarmView, node_id: str) -> list[Standby]:
-    """Return the copies of a node that have data which a slot still needs."""
-    catalog = Catalog(view)
-    of_node = (standby for _, standby in sorted(STANDBYS.all(view).items()) if standby.node_id == node_id)
-    return [each for each in of_node if not each.standby_id or has_data_on(catalog, each.sources, node_id)]
-
-
-def parts_of(view: SwarmView, standby: Standby, now_ns: int) -> list[Part]:
+def parts_of(
+    view: SwarmView, groups: Groups, standby: Standby, now_ns: int, lease: PoolLease | None = None
+) -> list[Part]:
     """Return all that can fail over as one part, and then each group of services that can't.
 
-    So a service that is tied to its host only holds up those with which it shares data.
+    So a service that is tied to its host only holds up those with which it shares data. With a `lease`, only
+    what that binds can fail over.
     """
-    whole = _part(view, standby, data_on(Catalog(view), standby.sources, standby.node_id), now_ns)
+    whole = _part(view, groups, standby, data_on(Catalog(view), standby.sources, standby.node_id), now_ns, lease)
     if not whole.hindrance or target_obstacle(view, standby):
         return [whole]
     free, hindered = Part(sources=()), []
-    for sources in _tied_sources(view, whole.sources, standby.node_id):
+    for sources in _tied_sources(groups, whole.sources, standby.node_id):
         # the groups must also fit on the standby node together
-        joined = _part(view, standby, (*free.sources, *sources), now_ns)
+        joined = _part(view, groups, standby, (*free.sources, *sources), now_ns, lease)
         if joined.hindrance:
-            hindered.append(_part(view, standby, sources, now_ns)._replace(obstacle=joined.obstacle))
+            hindered.append(_part(view, groups, standby, sources, now_ns, lease)._replace(obstacle=joined.obstacle))
         else:
             free = joined
     return [free, *hindered] if free.sources else hindered
 
 
-def _tied_sources(view: SwarmView, sources: Sequence[str], node_id: str) -> list[tuple[str, ...]]:
+def movable_sources(view: SwarmView, groups: Groups, standby: Standby, now_ns: int) -> tuple[str, ...]:
+    """Return the data of a copy that a lease may bind."""
+    free = next((part for part in parts_of(view, groups, standby, now_ns) if not part.hindrance), Part(sources=()))
+    # a standby node's promise must not extend a task's own lease
+    leased = (each for each in map(view.service_named, free.services) if each and FAILOVER.of(each.spec.labels))
+    shared = {name for each in leased for name in mounted_data(each.spec, each.id, 1, written=True)}
+    return tuple(source for source in free.sources if not overlap((source,), shared))
+
+
+def _tied_sources(groups: Groups, sources: Sequence[str], node_id: str) -> list[tuple[str, ...]]:
     """Split sources so that no service uses data of two parts."""
-    parts = tied_together(sources, lambda source: group_of(view, (source,), node_id, is_failover=True).slots)
+    parts = tied_together(sources, lambda source: groups.of((source,), node_id, is_failover=True).slots)
     return [tuple(sorted(part)) for part in parts]
 
 
-def _part(view: SwarmView, standby: Standby, sources: tuple[str, ...], now_ns: int) -> Part:
-    group, needed = _group_and_data(view, standby, sources, now_ns)
+def _part(
+    view: SwarmView, groups: Groups, standby: Standby, sources: tuple[str, ...], now_ns: int, lease: PoolLease | None
+) -> Part:
+    group, needed = _group_and_data(view, groups, standby, sources, now_ns)
     services = tuple(dict(group.slots))
     doubt = next(filter(None, map(standby.start_obstacles.get, services)), "")
-    return Part(sources, services, _obstacle(view, standby, group, needed, now_ns), doubt)
+    obstacle = _obstacle(view, standby, group, needed, now_ns)
+    if lease is not None and (unbound := [source for source in needed if not binds(lease, source)]):
+        obstacle = obstacle or doubt or f"no lease has stopped the writers of {source_text(unbound[0])}"
+    return Part(sources, services, obstacle, doubt)
 
 
 def target_obstacle(view: SwarmView, standby: Standby) -> str:
@@ -119,22 +141,28 @@ def _obstacle(view: SwarmView, standby: Standby, group: Group, needed: tuple[str
 
 
 def plan_failovers(
-    view: SwarmView, node_id: str, copies: Mapping[str, PoolSnapshot], move_ids: Iterator[str], now_ns: int
+    view: SwarmView,
+    node_id: str,
+    copies: Mapping[str, PoolSnapshot],
+    move_ids: Iterator[str],
+    now_ns: int,
+    ended: EndedLease | None = None,
 ) -> list[Failover]:
     """Return a failover for each part of a node's copies. `copies`: what the standby nodes have, by their keys.
 
-    Stacks that share a volume have one failover.
+    Stacks that share a volume have one failover. `ended` is None if a person has decided.
     """
     standbys, failovers = standbys_of(view, node_id), []
     restored: set[str] = set()
+    groups = Groups(view)
     for standby in standbys:
         beside = [copies[each.key] for each in standbys if each.key in copies and each.standby_id == standby.standby_id]
-        for part in parts_of(view, standby, now_ns):
+        for part in parts_of(view, groups, standby, now_ns, ended.lease if ended is not None else None):
             part = part._replace(sources=tuple(source for source in part.sources if source not in restored))
             if standby.sources and not part.sources:
                 continue
             try:
-                failover = _failover(view, standby, part, beside, next(move_ids), now_ns)
+                failover = _failover(view, groups, standby, part, beside, next(move_ids), now_ns, ended)
             except Conflict as error:
                 failover = Failover(FailoverPlan(stack=standby.stack, volumes=part.sources, obstacle=error.message))
             failovers.append(failover)
@@ -163,17 +191,24 @@ def _failover_without_data(view: SwarmView, group: Group, node_id: str, move_id:
     )
     lost = view.node(node_id)
     # until then, the node has said that the files are unchanged
-    at_ns = lost.meta.updated_at_ns if lost is not None else now_ns
+    at_ns = down_since_ns(view, lost) if lost is not None else now_ns
     return Failover(replace(plan, target=node_name(target, target.id), at_ns=at_ns, move_id=move_id), move)
 
 
 def _failover(
-    view: SwarmView, standby: Standby, part: Part, copies: Sequence[PoolSnapshot], move_id: str, now_ns: int
+    view: SwarmView,
+    groups: Groups,
+    standby: Standby,
+    part: Part,
+    copies: Sequence[PoolSnapshot],
+    move_id: str,
+    now_ns: int,
+    ended: EndedLease | None,
 ) -> Failover:
     """Raises Conflict. A doubt may be out of date, so the restore finds out by itself."""
     if part.obstacle:
         raise Conflict(part.obstacle)
-    group, needed = _group_and_data(view, standby, part.sources, now_ns)
+    group, needed = _group_and_data(view, groups, standby, part.sources, now_ns)
     target = node_name(view.node(standby.standby_id), standby.standby_id)
     refuse_conflicting_move(view, group.volumes, (standby.standby_id,))
     by_source = {source: copy for copy in copies for source in copy.sources}
@@ -185,6 +220,8 @@ def _failover(
     only_read = [name for name in group.volumes if name in by_source and name not in on_target]
     volumes = tuple(sorted({*needed, *(name for name in only_read if not Catalog(view).firm_bindings(name))}))
     at_ns = min(by_source[source].at_ns for source in volumes)
+    if ended is not None and not is_recent(at_ns, ended.renewed_at_ns):
+        raise Conflict(f"its standby copy is of {moment_text(at_ns)}, more than a minute before the node was lost")
     stacks = sorted({by_source[source].stack for source in volumes} - {""})
     steps = tuple(name for stack in stacks for name in _steps_completed_since(view, stack, at_ns))
     deployments = filter(None, (newest_deployment(view, stack) for stack in stacks))
@@ -200,6 +237,8 @@ def _failover(
         repository=POOL,
         snapshots={source: by_source[source].id for source in volumes},
         repeated_steps=steps,
+        lost_from_ns=at_ns,
+        lost_until_ns=ended.ended_at_ns if ended is not None else 0,
     )
     plan = FailoverPlan(stack=standby.stack, volumes=volumes, target=target, at_ns=at_ns, move_id=move_id)
     is_older = bool(steps) or any(deployment.at_ns > at_ns for deployment in deployments)
@@ -226,10 +265,10 @@ def data_without_copy(view: SwarmView, node_id: str) -> list[str]:
 
 
 def _group_and_data(
-    view: SwarmView, standby: Standby, sources: Sequence[str], now_ns: int
+    view: SwarmView, groups: Groups, standby: Standby, sources: Sequence[str], now_ns: int
 ) -> tuple[Group, tuple[str, ...]]:
     """Return the slots that a failover of these sources moves, and what they need a copy of."""
-    group = group_of(view, sources, standby.node_id, is_failover=True)
+    group = groups.of(sources, standby.node_id, is_failover=True)
     return _with_followers(view, standby, group, now_ns), data_to_copy(view, group, standby.node_id)
 
 

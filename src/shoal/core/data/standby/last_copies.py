@@ -10,9 +10,10 @@ import shlex
 from collections.abc import Collection, Iterator, Sequence
 
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.copies.dead_pools import has_lost_data
+from shoal.core.data.standby.copies import vanished_sources
 from shoal.core.data.standby.pooling import data_on
 from shoal.core.services.data_sources import is_part_of, overlap
-from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict
 from shoal.model.actions import Action
@@ -66,9 +67,12 @@ def keeping_notes(view: SwarmView, sources: Collection[str]) -> list[str]:
 def plan_last_copy(view: SwarmView, standby: Standby, *, is_wanted: bool) -> list[Action]:
     """Note which data of a lost node has gone on from its copy. If the copy is no longer wanted, keep the rest."""
     origin = view.node(standby.node_id)
-    if not standby.standby_id or (origin is not None and not is_down(origin)):
+    if not standby.standby_id:
         return []
     record = _record_of(view, standby)
+    if origin is not None and not has_lost_data(view, origin.id):
+        # at once, since anybody may create an empty volume of that name, which the next round would copy
+        return _plan_record(view, _with_due(record, vanished_sources(view, standby)))
     used = [source for source in _failed_over(view, standby) if source not in (*record.due, *record.settled)]
     record = replace(record, settled=(*record.settled, *used))
     return _plan_record(view, record if is_wanted else _with_due(record, standby.sources))
@@ -124,9 +128,7 @@ def _plan_record(view: SwarmView, record: LastCopy) -> list[Action]:
 
 def _is_last_copy(view: SwarmView, standby: Standby, source: str) -> bool:
     origin, copy = view.node(standby.node_id), Catalog(view).copy_on(source, standby.node_id)
-    return (
-        origin is None or is_down(origin) or copy.is_damaged or (copy.state == CopyState.LOST and not copy.is_accepted)
-    )
+    return origin is None or has_lost_data(view, origin.id) or copy.is_damaged or copy.state == CopyState.LOST
 
 
 def _place(view: SwarmView, standby: Standby) -> str:
@@ -138,6 +140,6 @@ def _ways_to_use(view: SwarmView, standby: Standby, source: str) -> str:
         view.node(standby.node_id),
         f"restore a --snapshot from shoal volume backups {shlex.quote(source)}",
     )
-    if origin is not None and is_down(origin):
+    if origin is not None and has_lost_data(view, origin.id):
         return f"run shoal node failover {node_name(origin, origin.id)}, or {restore}"
     return restore

@@ -1,6 +1,7 @@
 """Examines and replaces the folders of bind mounts. Blocking.
 
-They are the user's, so none is ever deleted: one that is replaced or has moved away stays as NAME.old-TIME.
+They are the user's, so one that is replaced or has moved away stays as NAME.old-TIME. Only what a failover has left is
+ever deleted.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from itertools import count
 from pathlib import Path
 
 from shoal.core.containers.volume import check_volume
+from shoal.core.services.data_sources import is_shared_filesystem
 from shoal.engine.pool_places import foreign_mounts_below, mounted_entry, stub_entry
 from shoal.engine.volumes.transfer.changes import flush, usage_of
 from shoal.engine.volumes.transfer.staging import SPARE_BYTES, StagingArea
@@ -23,6 +25,7 @@ from shoal.errors import Conflict
 from shoal.language.host_paths import is_data_folder
 from shoal.lib.disk.trees import remove_tree
 from shoal.lib.files import sync_directory, write_atomically
+from shoal.lib.mounts import filesystem_of, read_mountinfo
 from shoal.lib.units import SECOND_NS
 from shoal.model.volumes.calls import FoldersFound, FoundFolder
 
@@ -79,9 +82,23 @@ class HostFolders:
 
     def place_for_old(self, source: str, now_ns: int) -> Path:
         """Return a free path beside a folder."""
-        path = Path(source).resolve()
-        moments = (time.strftime("%Y%m%d-%H%M%S", time.gmtime(second)) for second in count(now_ns // SECOND_NS))
-        return next(place for moment in moments if not (place := path.with_name(f"{path.name}.old-{moment}")).exists())
+        places = (self.old_place(source, at_ns) for at_ns in count(now_ns, SECOND_NS))
+        return next(place for place in places if not place.exists())
+
+    def old_place(self, source: str, at_ns: int) -> Path:
+        """Return where a folder is that was replaced at this time, if it exists."""
+        path, moment = Path(source).resolve(), time.strftime("%Y%m%d-%H%M%S", time.gmtime(at_ns // SECOND_NS))
+        return path.with_name(f"{path.name}.old-{moment}")
+
+    def remove_outdated(self, place: Path) -> None:
+        """Delete a folder that a failover has left, unless it has become something that others may use."""
+        if place.is_symlink() or not place.is_dir() or self.obstacle(str(place)):
+            return
+        path = place.resolve()
+        is_of_other_pool = path.is_mount() and str(path) not in self._pool.mounted()
+        if not is_of_other_pool and not is_shared_filesystem(filesystem_of(path, read_mountinfo())):
+            self._pool.delete(path)
+            remove_tree(path)
 
     def replace_with(self, copy: Path, source: str, move_id: str, old: Path) -> None:
         """Put a complete copy in a folder's place. A crash leaves the old one there, the new one, or none."""

@@ -58,6 +58,10 @@ class StagingArea:
         """Return the path that a volume gets when other data takes its place."""
         return self._place_in("replaced", name, now_ns)
 
+    def replaced_place(self, name: str, at_ns: int) -> Path:
+        """Return where a volume is that was replaced at this time, if it exists."""
+        return self.root / "replaced" / str(at_ns) / name
+
     def _place_in(self, part: str, name: str, now_ns: int) -> Path:
         directory = self.part(part) / str(now_ns)
         directory.mkdir(exist_ok=True)
@@ -108,6 +112,10 @@ class StagingArea:
     def remove_copies(self, names: Collection[str]) -> int:
         """Remove the old and the replaced copies of these volumes; return their number. Raises OSError."""
         return self._remove([path for path, _ in (*self.old_copies(), *self.replaced_copies()) if path.name in names])
+
+    def remove_replaced(self, name: str, at_ns: int) -> None:
+        """Remove one replaced copy, if it exists. Raises OSError."""
+        self._remove([path for path, _ in self.replaced_copies() if path == self.replaced_place(name, at_ns)])
 
     def _remove(self, paths: list[Path]) -> int:
         """Remove copies, unless they may have to be put back."""

@@ -1,11 +1,13 @@
 """Begins the moves that empty drained nodes, one at a time for each, and removes the records of old moves.
 
 A database can't just be stopped and started elsewhere. When its node is drained, it keeps running while its volume is
-copied to another node. If that fails, it stays, and the next attempt prefers a node that hasn't been tried.
+copied to another node. The rest of its stack's data goes along, so that the site is interrupted once. If that fails, it
+stays, and the next attempt prefers a node that hasn't been tried.
 """
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 
 from shoal.core.cluster.node_references import node_reference
@@ -16,9 +18,11 @@ from shoal.core.data.volumes.moves.groups import group_of, has_volume
 from shoal.core.data.volumes.moves.placement import carried_data, drain_targets, leaves_by_move
 from shoal.core.data.volumes.moves.requests import new_move, plan_new_move
 from shoal.core.data.volumes.moves.steps import plan_failure
+from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.paths.reports import failing_paths
-from shoal.core.services.data_sources import keeps_data
+from shoal.core.services.data_sources import keeps_data, overlap
+from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.errors import ShoalError
 from shoal.lib.units import SECOND_NS
@@ -28,6 +32,7 @@ from shoal.model.objects import Node, Service, node_name
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.status.finding import Finding
 from shoal.model.volumes.moves import MOVES, Move, Phase
+from shoal.model.volumes.standby import STANDBYS
 
 # seldom, since an attempt may stop the task for a moment
 RETRY_NS = 10 * 60 * SECOND_NS
@@ -90,6 +95,9 @@ def attempt_to_move(
     # a proxy and its sites move one after the other, and may be in different stacks
     gone_to = {homes.node_of(companion) for companion in companions.group_of(service)} - {"", node.id}
     preferred = gone_to or companions.preferred_nodes(service)
+    own = [name for name in carried_data(service, slot) if has_volume(view, node, name)]
+    copies = (each for each in STANDBYS.all(view).values() if each.node_id == node.id)
+    standby_ids = {each.standby_id for each in copies if overlap(own, each.sources)}
     with_broken_paths = {end.id for reported in failing_paths(view) for end in (reported.start, reported.end)}
 
     def rank(target: Node) -> tuple[int | str, ...]:
@@ -97,6 +105,8 @@ def attempt_to_move(
         return (
             target.status.state != NodeState.READY,
             target.id in tried,
+            target.id not in gone_to,
+            target.id not in standby_ids - with_broken_paths,
             target.id not in preferred,
             target.id in with_broken_paths,
             load,
@@ -104,9 +114,13 @@ def attempt_to_move(
         )
 
     targets = sorted(drain_targets(view, service, slot, node), key=rank)
-    own = [name for name in carried_data(service, slot) if has_volume(view, node, name)]
     if not targets or not own or not keeps_data(service.spec):
         return None
+    # after a failure, each group goes by itself, so that the one which has caused it holds up no other
+    if not earlier and (beside := _rest_of_stack(view, service, node)):
+        for target in targets:
+            with contextlib.suppress(ShoalError):
+                return new_move(view, move_id, own[0], node, target, now_ns, beside)
     errors = []
     for target in targets:
         try:
@@ -128,6 +142,20 @@ def attempt_to_move(
         error=errors[0],
         is_tidy=True,
     )
+
+
+def _rest_of_stack(view: SwarmView, service: Service, node: Node) -> list[str]:
+    """Return the data that a drain moves for the other services of a stack. Members of a quorum go one at a time."""
+    stack, names = stack_label(service.spec), []
+    if not stack or has_members(service):
+        return []
+    for task in view.tasks_of_node(node.id):
+        other = view.service(task.service_id)
+        if other is None or other.id == service.id or stack_label(other.spec) != stack or not task.is_wanted:
+            continue
+        if not has_members(other) and keeps_data(other.spec) and leaves_by_move(view, other, task.slot, node):
+            names += [name for name in carried_data(other, task.slot) if has_volume(view, node, name)]
+    return names
 
 
 def failed_drains(view: SwarmView, node: Node) -> list[Move]:

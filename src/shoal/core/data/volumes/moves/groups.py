@@ -156,6 +156,20 @@ def group_of(view: SwarmView, volumes: Iterable[str], node_id: str, *, is_failov
     return group_among(users_on(view, Homes(view), node_id), volumes, is_failover=is_failover)
 
 
+class Groups:
+    """Answers `group_of` many times for one state of the swarm, and looks at each node's slots only once."""
+
+    def __init__(self, view: SwarmView) -> None:
+        self._view = view
+        self._homes = Homes(view)
+        self._users_by_node: dict[str, list[User]] = {}
+
+    def of(self, volumes: Iterable[str], node_id: str, *, is_failover: bool = False) -> Group:
+        if node_id not in self._users_by_node:
+            self._users_by_node[node_id] = list(users_on(self._view, self._homes, node_id))
+        return group_among(self._users_by_node[node_id], volumes, is_failover=is_failover)
+
+
 def group_among(of_node: Iterable[User], volumes: Iterable[str], *, is_failover: bool = False) -> Group:
     names, others = set(volumes), list(of_node)
     users: list[User] = []

@@ -6,6 +6,7 @@ stop of its tasks, as when a job is still running.
 
 from __future__ import annotations
 
+from shoal.core.data.copies.dead_pools import has_lost_data
 from shoal.core.data.members.homes import nodes_of_other_members
 from shoal.core.data.volumes.moves.groups import (
     Group,
@@ -16,6 +17,7 @@ from shoal.core.data.volumes.moves.groups import (
     must_finish,
     tasks_using,
 )
+from shoal.core.data.volumes.moves.outdated import is_outdated_on
 from shoal.core.members.quorum import reason_to_keep_any
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.placement.filters import first_failure
@@ -26,7 +28,6 @@ from shoal.core.services.defaults import is_job
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import HOME, ONE_OFF
 from shoal.core.tasks.data_texts import removal_advice, source_text
-from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.objects import Node, Service, node_name
@@ -104,11 +105,11 @@ def late_obstacle(view: SwarmView, move: Move, now_ns: int) -> str:
     )
 
 
-def name_obstacle(volumes: tuple[str, ...], target: Node) -> str:
-    """Return why a node can't get volumes of these names. A move never replaces data."""
+def name_obstacle(view: SwarmView, volumes: tuple[str, ...], target: Node) -> str:
+    """Return why a node can't get volumes of these names. A move only replaces outdated data."""
     name = node_name(target, target.id)
     for volume in volumes:
-        if volume in (target.volumes or ()):
+        if volume in (target.volumes or ()) and not is_outdated_on(view, volume, target.id):
             return (
                 f"node {name} has a volume {volume} already; if you don't need it, on {name}: {removal_advice(volume)}"
             )
@@ -127,7 +128,7 @@ def conflicting_move(view: SwarmView, volumes: tuple[str, ...], node_ids: tuple[
 def unfinished_work(view: SwarmView, volumes: tuple[str, ...], node_id: str) -> str:
     """Name a job that is using these volumes, and whose work a stop would cut short."""
     for task in tasks_using(view, volumes, node_id):
-        if must_finish(view, task) and not is_down(view.node(node_id)):
+        if must_finish(view, task) and not has_lost_data(view, node_id):
             spec = view.revision_of(task).spec
             is_declared = is_job(spec) or has_scheduled_runs(spec) or ONE_OFF.is_set(spec.labels)
             if is_declared:

@@ -14,6 +14,7 @@ from shoal.core.data.volumes.first_decision import Home
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import data_of_task, has_volume
 from shoal.core.data.volumes.moves.obstacles import slot_obstacle
+from shoal.core.data.volumes.moves.outdated import is_outdated_on
 from shoal.core.data.volumes.named_storage import mounted_spec
 from shoal.core.data.volumes.sharing import is_spread, own_paths
 from shoal.core.services.constraint import may_run_on
@@ -105,7 +106,9 @@ def drain_targets(view: SwarmView, service: Service, slot: int, node: Node) -> I
         if other.id in taken:
             continue
         is_open = other.spec.availability == Availability.ACTIVE and other.has_described_itself and other.id != node.id
-        if is_open and may_run_on(service.spec, other) and not any(has_volume(view, other, name) for name in volumes):
+        taken_names = (name for name in volumes if has_volume(view, other, name))
+        is_free = is_open and all(is_outdated_on(view, name, other.id) for name in taken_names)
+        if is_free and may_run_on(service.spec, other):
             yield other
 
 

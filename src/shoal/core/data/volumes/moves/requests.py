@@ -40,11 +40,16 @@ def source_of(view: SwarmView, volume: str, chosen: Node | None = None) -> Node:
     return found[0]
 
 
-def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: Node, now_ns: int) -> Move:
-    """Return the move of a volume and of all that belongs with it. Raises Conflict, InvalidArgument."""
+def new_move(
+    view: SwarmView, move_id: str, volume: str, source: Node, target: Node, now_ns: int, beside: Sequence[str] = ()
+) -> Move:
+    """Return the move of a volume and of all that belongs with it, or with those `beside` it.
+
+    Raises Conflict, InvalidArgument.
+    """
     if source.id == target.id:
         raise Conflict(f"volume {volume} is on node {node_name(target, target.id)} already")
-    group = group_of(view, (volume,), source.id)
+    group = group_of(view, (volume, *beside), source.id)
     # a slot that hasn't run yet may name volumes that don't exist
     volumes = tuple(name for name in group.volumes if has_volume(view, source, name))
     anonymous = anonymous_beside(view, volumes, source.id)
@@ -53,7 +58,7 @@ def new_move(view: SwarmView, move_id: str, volume: str, source: Node, target: N
         node_obstacle(source)
         or node_obstacle(target)
         or damage_obstacle(view, volumes, source.id)
-        or name_obstacle(group.volumes, target)
+        or name_obstacle(view, group.volumes, target)
         or placement_obstacle(view, group, source.id, target, now_ns)
     )
     if obstacle:

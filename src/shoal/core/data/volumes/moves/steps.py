@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.copies.dead_pools import has_dead_pool
 from shoal.core.data.members.restored import plan_seed
 from shoal.core.data.volumes.companions import Companions
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import must_finish, tasks_of_move
+from shoal.core.data.volumes.moves.outdated import last_rank
 from shoal.core.data.volumes.records import overriding_binding
 from shoal.core.data.volumes.sharing import memory_volumes
 from shoal.core.images.pins import with_known_images
@@ -44,6 +46,7 @@ from shoal.model.specs import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.volumes.moves import MOVES, Move, Phase
 from shoal.model.volumes.records import Binding, CopyState
+from shoal.model.volumes.standby import PAST_FAILOVERS, PastFailover
 
 
 def plan_replacements(view: SwarmView, tasks: Iterable[Task], new_id: NewId, now_ns: int) -> list[Action]:
@@ -88,7 +91,17 @@ def plan_stop(view: SwarmView, move: Move, new_id: NewId, now_ns: int) -> list[A
     actions = []
     if held != move:
         actions.append(MOVES.put(view, move.id, held))
-    return actions + plan_replacements(view, tasks, new_id, now_ns)
+    actions += plan_replacements(view, tasks, new_id, now_ns)
+    if move.is_failover and has_dead_pool(view, move.source_id):
+        # on a dead disk, a process may never end, and its node may be unable to say that it has
+        actions += [_ended_with_its_disk(task, now_ns) for task in tasks]
+    return actions
+
+
+def _ended_with_its_disk(task: Task, now_ns: int) -> PatchTask:
+    text = "task: given up for a failover, since the pool of its node is dead"
+    status = replace(task.status, state=TaskState.FAILED, timestamp_ns=now_ns, err=text, interrupted=True)
+    return PatchTask(id=task.id, status=status)
 
 
 def tasks_to_await(view: SwarmView, move: Move) -> list[Task]:
@@ -147,6 +160,7 @@ def plan_completion(view: SwarmView, move: Move, target: Node, now_ns: int) -> l
         copy = catalog.copy_on(name, move.source_id)
         if copy.is_damaged and not move.is_restore:
             raise Conflict(f"{name} was damaged on node {copy.hostname} meanwhile: see shoal status")
+    past = _plan_past_failover(view, catalog, move, now_ns)
     slots = _slots_with_data(view, catalog, move)
     bindings = [_binding_on_target(view, catalog, move, name, slot, volume) for name, slot, volume in slots]
     for binding in bindings:
@@ -158,12 +172,30 @@ def plan_completion(view: SwarmView, move: Move, target: Node, now_ns: int) -> l
             catalog.release(*catalog.firm_bindings_on(source, move.source_id))
     done = replace(move, phase=Phase.DONE, ended_at_ns=now_ns, is_tidy=move.is_restore)
     actions = [MOVES.put(view, move.id, done), *catalog.plan(), *_stop_companions(view, move), *plan_seed(view, move)]
+    actions += past
     if move.is_restore:
         for name, slot in move.slots:
             for key in (slot_key(name, slot), slot_key(name, slot) + BESIDE_DUMP):
                 if (state := BACKUPS.get(view, key)) is not None and _restores_data_of(move, state):
                     actions.append(BACKUPS.put(view, key, replace(state, restored_at_ns=now_ns)))
     return actions
+
+
+def _plan_past_failover(view: SwarmView, catalog: Catalog, move: Move, now_ns: int) -> list[Action]:
+    if not move.lost_from_ns:
+        return []
+    failover = PastFailover(
+        id=move.id,
+        source_id=move.source_id,
+        source_name=node_name(view.node(move.source_id), move.source_id),
+        target_name=node_name(view.node(move.target_id), move.target_id),
+        services=tuple(dict(move.slots)),
+        ranks={source: last_rank(catalog, source, move.source_id) for source in move.snapshots},
+        lost_from_ns=move.lost_from_ns,
+        lost_until_ns=move.lost_until_ns,
+        done_at_ns=now_ns,
+    )
+    return [PAST_FAILOVERS.put(view, move.id, failover)]
 
 
 def _restores_data_of(move: Move, state: BackupState) -> bool:
