@@ -11,6 +11,7 @@ import pytest
 from shoal.lab.image import busybox_archive
 from tests.system.fleet.hosts import Host, Hosts, routed, running_hosts
 from tests.system.releases import PREVIOUS, source_of
+from tests.system.standby.copies import needs_btrfs
 from tests.waiting import wait_for
 
 pytestmark = pytest.mark.root
@@ -64,6 +65,24 @@ def test_hosts_are_checked_first_and_a_second_run_changes_nothing() -> None:
         hosts.laptop.shoal("-H", "ssh://a", "stack", "deploy", "--detach", "--resolve-image=never", "site")
         assert "site_web" in hosts.laptop.shoal("-H", "ssh://a", "service", "ls")
         assert "aren't encrypted: ingress" in hosts["a"].run("! shoal swarm update --encrypt-networks 2>&1")
+
+
+@needs_btrfs
+@pytest.mark.parametrize("case", ["default", "declined", "no pool", "one host first"])
+def test_only_a_new_swarm_of_several_hosts_gets_standby_copies(case: str) -> None:
+    with routed({"a": PRIVATE["a"], "b": PRIVATE["b"]}) as namespaces, running_hosts(namespaces) as hosts:
+        up = ("fleet", "up", "--manager", "a", *hosts.package())
+        if case == "no pool":
+            hosts["b"].run("mount --bind /dev/null $(command -v mkfs.btrfs)")
+        elif case == "one host first":
+            hosts.laptop.shoal(*up)
+        said = hosts.laptop.shoal(*up, "--worker", "b", *["--standby=false"] * (case == "declined"))
+        assert hosts["a"].client.get("/shoal/standby")["IsOn"] == (case == "default")
+        assert ("twice as long" in said) == (case in ("default", "no pool"))
+        assert ("has no standby copies: " in said and "btrfs-progs" in said) == (case == "no pool")
+        if case == "default":
+            assert (hosts["b"].root / "data/pool/pool.img").exists()
+        wait_for(lambda: "Nothing needs a person" in hosts["a"].run("shoal status || true"), "all is well", 60)
 
 
 def test_nodes_behind_nat_get_encrypted_networks_and_stay_reachable() -> None:

@@ -15,7 +15,7 @@ import click
 
 from shoal.cli.commands.swarm import first_line
 from shoal.cli.daemon_address import chosen_host
-from shoal.cli.fleet import rebooting, upgrading
+from shoal.cli.fleet import rebooting, standby, upgrading
 from shoal.cli.fleet.forming import Forming, examine, show_plan, write_context
 from shoal.cli.fleet.packages import find_packages
 from shoal.cli.fleet.remote import HOSTS_VARIABLE, connected, on_each, refuse
@@ -80,6 +80,7 @@ def _context_name(text: str) -> str:
 @_FIREWALL
 @flag("--manager", "host", "Host that manages the swarm and runs tasks: [user@]host[:port]", many=True)
 @PACKAGE
+@flag("--standby", text="Keep a copy of all data on a second host (default: in a new swarm of several hosts)")
 @flag("--worker", "host", "Host that only runs tasks: [user@]host[:port]", many=True)
 def up(manager: tuple[str, ...], worker: tuple[str, ...], **given: Any) -> None:
     """Check, plan, install, form the swarm, examine it, and write a context."""
@@ -94,6 +95,7 @@ def up(manager: tuple[str, ...], worker: tuple[str, ...], **given: Any) -> None:
         forming = Forming(remotes, wish)
         plan = forming.plan()
         show_plan(plan)
+        has_standby_copies = not plan.obstacles and standby.announce(plan, given["standby"])
         if not (plan.obstacles or given["dry_run"]):
             plan = forming.prepare(plan)
         # also beside obstacles, so that one visit to the provider's firewall is enough
@@ -101,7 +103,9 @@ def up(manager: tuple[str, ...], worker: tuple[str, ...], **given: Any) -> None:
         refuse(plan.obstacles)
         if given["dry_run"]:
             return
-        first = forming.form(plan)
+        first = forming.form(plan, standby.FOUNDING if has_standby_copies else None)
+        if has_standby_copies:
+            standby.settle(first)
         forming.settle_firewalls(first)
         problems = sum(on_each(examine, remotes))
         write_context(given["context"] or "shoal", first, [host.name for host in plan.hosts if host.role == "manager"])
