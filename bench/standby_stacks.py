@@ -19,6 +19,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from tests.system.lab import running_lab
 
 from shoal.lab.lab import Lab
+from shoal.lab.node import LabNode
 
 STACKS, VOLUMES = 20, 10
 WATCHED_SECONDS = 60
@@ -37,20 +38,26 @@ def elections(lab: Lab) -> int:
     return sum((node.root / "shoald.log").read_text().count("this manager leads") for node in lab.nodes)
 
 
-def measure(stack_count: int, has_copies: bool) -> list[float]:
+def deploy_stacks(manager: LabNode, count: int) -> None:
     names = [f"v{position}" for position in range(VOLUMES)]
     service = {"image": "busybox", "restart": "always", "stop_signal": "SIGKILL", "command": ["sh", "-c", WRITER]}
     service["volumes"] = [f"{name}:/{name}" for name in names]
-    with running_lab(3, 0) as lab, tempfile.TemporaryDirectory() as folder:
-        manager, file = lab.node("m1"), Path(folder, "compose.json")
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder, "compose.json")
         file.write_text(json.dumps({"services": {"app": service}, "volumes": {name: {} for name in names}}))
+        for position in range(count):
+            manager.shoal("stack", "deploy", "--wait", "--resolve-image", "never", "-c", str(file), f"s{position}")
+
+
+def measure(stack_count: int, has_copies: bool) -> list[float]:
+    with running_lab(3, 0) as lab:
+        manager = lab.node("m1")
         if has_copies:
             manager.shoal("swarm", "update", "--standby-failover", "12s")
         for name in ("m1", "m2"):
             manager.docker("node", "update", "--availability", "pause", name)
         first_elections, (at_start, _) = elections(lab), processor_seconds(lab)
-        for position in range(stack_count):
-            manager.shoal("stack", "deploy", "--wait", "--resolve-image", "never", "-c", str(file), f"s{position}")
+        deploy_stacks(manager, stack_count)
         deployed, programs_before = processor_seconds(lab)
         time.sleep(WATCHED_SECONDS)
         watched, programs = processor_seconds(lab)

@@ -200,3 +200,12 @@ def test_what_if_names_the_lease_that_a_lost_majority_would_end(swarm):
     swarm.create("db", "--mount src=data,dst=/data --label shoal.home=h2")
     swarm.until(lambda: leases.POOL_LEASES.all(swarm.store.view))
     assert "h1: service db stops: its node could no longer renew its lease" in swarm.shoal("status --what-if")
+
+
+def test_nothing_is_bound_to_a_standby_node_whose_pool_is_dead(shop):
+    home = shop.home
+    shop.third.volumes.pool.lacks_room = shop.standby.volumes.pool.is_dead = True
+    shop.swarm.pass_seconds(10)
+    shop.swarm.cut_off(home)
+    shop.swarm.pass_seconds(60)
+    assert shop.home is home

@@ -7,7 +7,7 @@ import pytest
 from shoal.core.status import failovers
 from shoal.lib.units import SECOND_NS
 from tests.seeds import further_seeds
-from tests.sim.standby.shop import Shop
+from tests.sim.standby.shop import FILE, Shop
 
 WEEK_SECONDS = 120
 
@@ -155,3 +155,12 @@ def test_random_losses_never_give_two_writers_or_an_untold_loss(shop, seed):
 @pytest.mark.parametrize("seed", further_seeds(3, 200))
 def test_more_random_losses(shop, seed):
     live_through_losses(shop, seed)
+
+
+def test_a_drain_still_moves_replicas_with_their_own_data_in_turn(swarm):
+    search = "{image: busybox, restart: always, volumes: ['index:/index'], deploy: {replicas: 2}}"
+    volumes = "volumes: {index: {name: 'index-{{.Task.Slot}}'}, data"
+    Shop(swarm, compose_file=FILE.replace("volumes: {data", f"  search: {search}\n{volumes}"))
+    swarm.journal.clear()
+    swarm.shoal("node drain --wait h3")
+    assert [line[0] for line in swarm.journal if "search" in line] == ["-", "+", "-", "+"]

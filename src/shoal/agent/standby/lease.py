@@ -185,8 +185,8 @@ def _is_task(container: Container) -> bool:
 
 
 def _namespaces(containers: Iterable[Container]) -> set[str]:
-    """The host's own can't be fenced."""
-    paths = (each.config.network_namespace for each in containers)
+    """Only a task's namespace is its own. A container of `docker run` may leave one that others go on using."""
+    paths = (each.config.network_namespace for each in containers if _is_task(each))
     return {path for path in paths if path and path != HOST_NETWORK}
 
 

@@ -7,9 +7,10 @@ from typing import NamedTuple
 
 from shoal.core.data.backups.restores import refuse_other_users
 from shoal.core.data.copies.catalog import Catalog
+from shoal.core.data.copies.dead_pools import has_dead_pool
 from shoal.core.data.standby.copies import standbys_of
 from shoal.core.data.standby.leases import binds, is_recent
-from shoal.core.data.standby.pooling import data_on, is_pooled
+from shoal.core.data.standby.pooling import data_on, is_pooled, pool_of
 from shoal.core.data.standby.resent_files import data_to_copy, groups_without_data, resent_files, target_without_data
 from shoal.core.data.volumes.inventory import Inventory
 from shoal.core.data.volumes.moves.groups import Group, Groups
@@ -119,6 +120,8 @@ def target_obstacle(view: SwarmView, standby: Standby) -> str:
     if target is None:
         return "it has no standby copy"
     obstacle = node_obstacle(target)
+    if not obstacle and (pool_of(view, target.id).error or has_dead_pool(view, target.id)):
+        obstacle = f"node {node_name(target, target.id)} can't use its pool"
     return obstacle and f"its standby {obstacle}"
 
 

@@ -21,7 +21,7 @@ from shoal.core.data.volumes.moves.steps import plan_failure
 from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.plan import NewId, Plan
 from shoal.core.paths.reports import failing_paths
-from shoal.core.services.data_sources import keeps_data, overlap
+from shoal.core.services.data_sources import has_one_slot, keeps_data, overlap
 from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
 from shoal.errors import ShoalError
@@ -145,7 +145,10 @@ def attempt_to_move(
 
 
 def _rest_of_stack(view: SwarmView, service: Service, node: Node) -> list[str]:
-    """Return the data that a drain moves for the other services of a stack. Members of a quorum go one at a time."""
+    """Return the data that a drain moves for the other services of a stack.
+
+    Replicas that each have their own data go one at a time, so that the others can serve.
+    """
     stack, names = stack_label(service.spec), []
     if not stack or has_members(service):
         return []
@@ -153,7 +156,13 @@ def _rest_of_stack(view: SwarmView, service: Service, node: Node) -> list[str]:
         other = view.service(task.service_id)
         if other is None or other.id == service.id or stack_label(other.spec) != stack or not task.is_wanted:
             continue
-        if not has_members(other) and keeps_data(other.spec) and leaves_by_move(view, other, task.slot, node):
+        takes_turns = not has_one_slot(other.spec) and carried_data(other, 1) != carried_data(other, 2)
+        if (
+            not takes_turns
+            and not has_members(other)
+            and keeps_data(other.spec)
+            and leaves_by_move(view, other, task.slot, node)
+        ):
             names += [name for name in carried_data(other, task.slot) if has_volume(view, node, name)]
     return names
 
