@@ -83,3 +83,18 @@ def test_an_empty_volume_in_the_place_of_a_vanished_one_does_not_cost_its_copy(s
     copied.home.agent.report_description()
     swarm.until(lambda: swarm.places("web"))
     assert kept(swarm) == [("logs", [1, 2])]
+
+
+@pytest.mark.parametrize("loss", ["its pool", "its node"])
+def test_a_copy_that_no_longer_exists_refuses_no_restore(swarm, copied, loss):
+    standby = copied.standby
+    copied.lose_home()
+    if loss == "its pool":
+        standby.volumes.pool.snapshots.clear()
+    else:
+        standby.power_off()
+        swarm.pass_seconds(20)
+        swarm.shoal(f"node rm --force {standby.name}")
+    swarm.pass_seconds(10)
+    assert "it has no standby copy" in copied.fail_over(fails=True)
+    swarm.shoal("volume restore --node h1 data")

@@ -21,7 +21,8 @@ from shoal.core.data.standby.pooling import (
 from shoal.core.data.volumes.moves.steps import plan_replacements
 from shoal.errors import Conflict, NotLeader, ShoalError, Unavailable
 from shoal.lib.supervise import cancel_and_wait
-from shoal.manager.volumes.nodes import KeptStreams, stream_to
+from shoal.manager.standby.copier import copy_among
+from shoal.manager.volumes.nodes import KeptStreams, request_of_node, stream_to
 from shoal.manager.volumes.work import DataWork
 from shoal.model.actions import Action
 from shoal.model.base import Done, replace
@@ -99,6 +100,30 @@ class PoolTender:
                 found = pool_calls.PoolFound(pool=NodePool(error=error.message))
             self._on_report(self._node_id, found)
             await self._store.update_with_retries(lambda view: Planned(self._plan_record(view, found.pool), None))
+            if self._missing_copies(found):
+                await self._forget_missing_copies()
+
+    def _missing_copies(self, found: pool_calls.PoolFound) -> list[Standby]:
+        """Return the copies that this node should hold and doesn't, as after a restore of the swarm's state."""
+        if found.pool is None or found.pool.error:
+            return []
+        held = (each for each in STANDBYS.all(self._store.view).values() if each.standby_id == self._node_id)
+        return [each for each in held if copy_among(found.snapshots, each) is None]
+
+    async def _forget_missing_copies(self) -> None:
+        # a listing misses a copy if the next one replaces it just then
+        found = pool_calls.PoolFound()
+        with contextlib.suppress(ShoalError):
+            found = await request_of_node(self._work, self._node_id, pool_calls.ReadPool())
+
+        def plan(view: View) -> Planned[None]:
+            lost = (
+                replace(each, standby_id="", sources=(), behind_since_ns=0, movable=())
+                for each in self._missing_copies(found)
+            )
+            return Planned([STANDBYS.put(view, each.key, each) for each in lost], None)
+
+        await self._store.update_with_retries(plan)
 
     def _keeps_snapshots_of(self, standby: Standby) -> bool:
         return self._node_id in (standby.node_id, standby.standby_id, self._work.standby_targets.get(standby.key))

@@ -99,7 +99,7 @@ def _last_copies(view: SwarmView, sources: Collection[str]) -> Iterator[tuple[St
     for standby in STANDBYS.all(view).values():
         affected = (source for source in standby.sources if overlap((source,), sources))
         last_sources = [source for source in affected if _is_last_copy(view, standby, source)]
-        if last_sources and view.node(standby.standby_id) is not None:
+        if last_sources:
             yield standby, last_sources
 
 
@@ -127,6 +127,8 @@ def _plan_record(view: SwarmView, record: LastCopy) -> list[Action]:
 
 
 def _is_last_copy(view: SwarmView, standby: Standby, source: str) -> bool:
+    if view.node(standby.standby_id) is None:
+        return False
     origin, copy = view.node(standby.node_id), Catalog(view).copy_on(source, standby.node_id)
     return origin is None or has_lost_data(view, origin.id) or copy.is_damaged or copy.state == CopyState.LOST
 
