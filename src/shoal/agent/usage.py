@@ -7,7 +7,7 @@ import contextlib
 import math
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
 
 from shoal.agent.status.usage_journal import UsageJournal
@@ -18,6 +18,7 @@ from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.model.status.usage import DiskUsage, ReadUsage, UsagePoint, UsageRead
+from shoal.model.top import ServiceUse
 
 # over less time, the kernel's counters say little
 MIN_APART_SECONDS = 1.0
@@ -103,6 +104,19 @@ class UsageRecorder:
                 for path, disk in disks.items()
             ),
         )
+
+    async def uses_of(self, service_ids: Iterable[str]) -> dict[str, ServiceUse]:
+        await self._measure()
+        now_seconds = self._clock.now_ns() / SECOND_NS
+        uses = {}
+        for service_id in filter(self._hour.knows, service_ids):
+            now, past = self._hour.now(service_id), self._hour.past(service_id, now_seconds)
+            uses[service_id] = ServiceUse(
+                cpu_cores=now.cpu_cores,
+                memory_bytes=now.memory_bytes,
+                past_memory_bytes={each.at_seconds: each.memory_bytes for each in past if each.memory_bytes},
+            )
+        return uses
 
     async def _measure(self) -> None:
         async with self._lock:

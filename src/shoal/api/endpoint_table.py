@@ -59,6 +59,7 @@ MODULES = {
         "logs",
         "attach",
         "recent_usage",
+        "top",
         "links",
         "tokens",
         "authorities",

@@ -27,6 +27,7 @@ from shoal.model.containers.volume import Volume
 from shoal.model.routes import ReadRouteLog, RouteLogRead
 from shoal.model.status.paths import PathsRead, ReadPaths
 from shoal.model.status.usage import ReadUsage, UsageRead
+from shoal.model.top import ReadTop, TopRead
 from shoal.model.volumes.calls import CopyFrame, DataCall, DataResponse
 
 # unacknowledged pieces of input; beyond this the client has to wait
@@ -335,6 +336,7 @@ KnownCall = (
     | ReadBlob
     | ReadUsage
     | ReadRouteLog
+    | ReadTop
     | ReadPaths
     | DataCall
 )
@@ -346,6 +348,7 @@ Response = (
     | UsageSampled
     | UsageRead
     | RouteLogRead
+    | TopRead
     | PathsRead
     | ProcessesListed
     | Exited

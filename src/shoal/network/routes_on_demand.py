@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Collection
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -11,7 +13,7 @@ import structlog
 
 from shoal.core.routes.changes import changed_gateway
 from shoal.errors import ShoalError, Unavailable
-from shoal.lib.supervise import shielded
+from shoal.lib.supervise import cancel_and_wait, shielded, supervise
 from shoal.model.monitoring import Problem
 from shoal.model.routes import (
     HTTP_PORT,
@@ -24,13 +26,17 @@ from shoal.model.routes import (
     RouteTraffic,
     SiteAnswer,
 )
+from shoal.model.top import ReadTop, TopRead
 from shoal.network.kernel_state import KernelState
 from shoal.network.routes.place import DIRECTORY, GatewayPlace
 
 if TYPE_CHECKING:
     from shoal.network.routes.gateway import Gateway
+    from shoal.network.routes.timing_journal import TimingJournal
 
 _log = structlog.get_logger(__name__)
+
+SAVE_TIMINGS_SECONDS = 10.0
 
 
 class GatewayOnDemand:
@@ -65,6 +71,7 @@ class GatewayOnDemand:
         self._set_open = set_open
         self._state = GatewayState()
         self._gateway: Gateway | None = None
+        self._saving_timings: asyncio.Task[None] | None = None
         self._lock = asyncio.Lock()
         self.error = ""
         self.is_open = False
@@ -132,6 +139,26 @@ class GatewayOnDemand:
         except OSError as error:
             raise Unavailable(f"the log of requests can't be read: {error}") from error
 
+    async def read_timings(self, call: ReadTop) -> TopRead:
+        """They outlast the routes too. Raises Unavailable."""
+        try:
+            return await asyncio.to_thread(self._timings.read, call, int(time.time()))
+        except OSError as error:
+            raise Unavailable(f"the response times can't be read: {error}") from error
+
+    @cached_property
+    def _timings(self) -> TimingJournal:
+        from shoal.network.routes.request_log import SAMPLES_FILE
+        from shoal.network.routes.timing_journal import TimingJournal
+
+        return TimingJournal(self._directory / SAMPLES_FILE, self._access_log.with_name("timings"))
+
+    async def _save_timings(self) -> None:
+        while True:
+            await asyncio.sleep(SAVE_TIMINGS_SECONDS)
+            if self._timings.has_news():
+                await asyncio.to_thread(self._timings.save)
+
     async def request_page(self, host: str, path: str) -> SiteAnswer | None:
         """Return None unless the port is the gateway's: another program's answer would say nothing about the route."""
         from shoal.network.routes.visitor import request_page
@@ -162,10 +189,13 @@ class GatewayOnDemand:
             await gateway.close(remove=False)
         else:
             self._gateway = gateway
+            self._saving_timings = asyncio.create_task(supervise("timings", self._save_timings), name="timings")
 
     async def _close(self, remove: bool) -> None:
         gateway, self._gateway = self._gateway, None
         if gateway is not None:
+            await cancel_and_wait(self._saving_timings)
+            self._timings.close()
             await gateway.close(remove)
 
     def check_ports(self) -> None:

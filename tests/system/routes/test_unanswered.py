@@ -17,7 +17,7 @@ import msgspec
 import pytest
 
 from shoal.model.routes import LoggedRequest
-from shoal.network.routes.request_log import FAILED_LOG, log_of, unwrapped
+from shoal.network.routes.request_log import FAILED_LOG, Sampler, log_of, unwrapped
 from tests.system.dashboard.browser import open_browser
 from tests.system.routes.loopback import Gateway, routes_for, running_haproxy
 from tests.waiting import wait_for
@@ -85,7 +85,7 @@ class Site:
         ).stdout.split()
 
     def failures(self) -> list[LoggedRequest]:
-        lines = map(unwrapped, self.output.read_bytes().splitlines(keepends=True))
+        lines, _ = Sampler().split(list(map(unwrapped, self.output.read_bytes().splitlines(keepends=True))), 0)
         return [msgspec.json.decode(line, type=LoggedRequest) for line in lines if log_of(line) == FAILED_LOG]
 
     def wait_until_idle(self) -> None:

@@ -8,7 +8,7 @@ from shoal.model.relay import KnownCall, Response
 
 
 def test_every_call_has_a_handler():
-    table = handler_table(AsyncMock(), AsyncMock(), AsyncMock(), AsyncMock(), AsyncMock())
+    table = handler_table(AsyncMock(), AsyncMock(), AsyncMock(), AsyncMock(), AsyncMock(), AsyncMock())
     assert set(table) == set(get_args(KnownCall))
 
 

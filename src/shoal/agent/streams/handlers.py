@@ -23,6 +23,7 @@ from shoal.model.relay import ToNode
 from shoal.model.routes import ReadRouteLog, RouteLogRead
 from shoal.model.status.paths import PathsRead, ReadPaths
 from shoal.model.status.usage import ReadUsage, UsageRead
+from shoal.model.top import ReadTop, TopRead
 from shoal.model.volumes.calls import DataCall
 from shoal.rpc.relay import NodeEnd
 
@@ -40,6 +41,7 @@ def handler_table(
     reach_manager: Callable[[relay.ReachManager], Awaitable[None]] | None = None,
     read_route_log: Callable[[ReadRouteLog], Awaitable[RouteLogRead]] | None = None,
     read_paths: Callable[[ReadPaths], Awaitable[PathsRead]] | None = None,
+    read_top: Callable[[ReadTop], Awaitable[TopRead]] | None = None,
 ) -> dict[type, Handler]:
     """Return the handler of each call. The arguments are the parts of the node beside its engine, if it has them."""
     table: dict[type, Handler] = {
@@ -70,6 +72,8 @@ def handler_table(
         table[ReadRouteLog] = _responding(lambda _, call: read_route_log(call))
     if read_paths is not None:
         table[ReadPaths] = _responding(lambda _, call: read_paths(call))
+    if read_top is not None:
+        table[ReadTop] = _responding(lambda _, call: read_top(call))
     if reach_manager is not None:
         table[relay.ReachManager] = _responding(lambda _, call: reach_manager(call))
     if handle_data is not None:

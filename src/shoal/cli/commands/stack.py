@@ -36,6 +36,7 @@ stack = LazyGroup(
         "rollback": (f"{_HERE}_history:rollback", "Return to the last deployment that was live"),
         "run": (f"{_HERE}_deploy:run", "Run a one-off command with a service as the files describe it now"),
         "services": (f"{_HERE}:list_services", "List the services of a stack"),
+        "top": (f"{_HERE}_top:top", "Show what services use, and which paths are slow"),
     },
     aliases={"list": "ls", "remove": "rm", "down": "rm", "up": "deploy"},
     help="Work with stacks: Compose files on the swarm",

@@ -94,6 +94,9 @@ class Hour:
                     del self._sums[subject]
         return place
 
+    def knows(self, subject: str) -> bool:
+        return subject in self._sums or subject in self._now
+
     def now(self, subject: str) -> UsagePoint:
         """Return the usage between the last two readings."""
         return self._now.get(subject, UsagePoint())

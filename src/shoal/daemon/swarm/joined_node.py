@@ -171,8 +171,8 @@ class JoinedNode:
         data = DataRequests(runtime.engine, parts, runtime.layout.exec_root, self._ask_for_promise, self._last_promise)
         monitoring = runtime.monitoring
         read_usage, read_log = (monitoring.usage.handle, monitoring.read_route_log) if monitoring else (None, None)
-        read_paths = monitoring.paths.read if monitoring else None
-        handlers = handler_table(data.handle, read_usage, self._reach_manager, read_log, read_paths)
+        read_paths, read_top = (monitoring.paths.read, monitoring.read_top) if monitoring else (None, None)
+        handlers = handler_table(data.handle, read_usage, self._reach_manager, read_log, read_paths, read_top)
         streams = StreamServer(runtime.engine, node_id, handlers)
         self._agent = Agent(node_id, self.describe, self, self._worker, runtime.network, streams, self._introduce)
         if runtime.monitoring is not None:

@@ -37,7 +37,9 @@ from shoal.errors import ShoalError
 from shoal.lib.clock import Clock
 from shoal.lib.disk.trees import size_of_tree
 from shoal.manager.external_calls import ExternalCalls
+from shoal.model.base import replace
 from shoal.model.containers.container import HealthStatus, RunStatus
+from shoal.model.top import ReadTop, TopRead
 from shoal.network.kernel.floating_address import KernelAddresses
 from shoal.network.node import NodeNetwork
 
@@ -88,6 +90,9 @@ class NodeMonitoring:
         self.leader.parts.append(AddressHolder(self.leader, KernelAddresses(), clock))
         self._route_counters: Counters = {}
         self.usage = UsageRecorder(self._read_counters, disks.uses, clock, settings.data_root / "usage")
+
+    async def read_top(self, call: ReadTop) -> TopRead:
+        return replace(await self._gateway.read_timings(call), uses=await self.usage.uses_of(call.services))
 
     def reload(self, settings: Settings) -> None:
         self._collector.policy = collection_policy(settings)

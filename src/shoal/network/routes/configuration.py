@@ -31,6 +31,9 @@ CROWDED_SHARE = 0.75
 MAX_PROXY_HOPS = 4
 # A task that refuses connections is tried twice a second, for as long as it takes the swarm to notice a crash.
 RETRIES = 20
+# A busier gateway writes lines about this many of its quick answers. The others would be missed, since they are rare.
+SAMPLES_PER_SECOND = 200
+ALWAYS_SAMPLED_MILLISECONDS = 100
 
 # one script, in which each part uses the functions of those before it
 SCRIPT = "".join(
@@ -44,6 +47,8 @@ _LINE_START = (
     '"host":"%[var(txn.host),json(utf8s)]","path":"%[var(txn.path),bytes(0,500),json(utf8s)]",'
 )
 _ACCESS_LINE = _LINE_START + '"status":%ST,"bytes":%B,"milliseconds":%Ta,"task":"%s","ended":"%ts"}'
+# follows each request's line; see `request_log.Sampler`
+_MEASUREMENT = "|%[var(txn.route),field(4,:)],%[var(txn.weight,1)],%[var(txn.took)],%[var(txn.is_stream,0)]"
 # SH: the server has ended the connection before its headers
 _UNANSWERED_LINE = _LINE_START + (
     '"status":502,"bytes":0,"milliseconds":%[date(0,ms),sub(txn.began)],"task":"%s","ended":"SH"}'
@@ -173,14 +178,17 @@ if {{ var(txn.flags) -m sub H }}
   http-after-response set-header Strict-Transport-Security %[var(txn.hsts)] if {{ var(txn.hsts) -m found }}
   http-response lua.edit_response if {{ var(txn.edits_response) -m found }}
 
-  acl is_slow date(-{slow_milliseconds},ms),sub(txn.began) ge 0
-  http-response set-log-level silent unless {{ status ge 500 }} || is_slow || is_logged
+  http-response set-var(txn.took) date(0,ms),sub(txn.began)
+  acl is_slow var(txn.took) -m int ge {slow_milliseconds}
+  http-response set-var(txn.weight) fe_req_rate,div({samples_per_second}),add(1) \
+unless {{ status ge 500 }} || {{ var(txn.took) -m int ge {always_sampled_milliseconds} }} || is_logged
+  http-response set-log-level silent if {{ rand,mod(txn.weight) gt 0 }}
+  http-response set-var(txn.is_stream) int(1) if {{ res.fhdr(content-type) -i -m beg text/event-stream }}
   # these statuses describe the request, such as a scanner's
   http-response track-sc2 var(txn.backend) table {odd_table} if {{ status 501 505 }}
   http-response sc-inc-gpc(0,2) if {{ status 501 505 }}
   # a busy gateway times only a sample of its responses
   http-response allow if {{ rand(32) gt 0 }} {{ fe_req_rate ge 100 }}
-  http-response set-var(txn.took) date(0,ms),sub(txn.began)
   http-response track-sc1 var(txn.backend) table {timed_table} if {{ var(txn.took) -m int ge 0 }}
   http-response sc-inc-gpc0(1)
   http-response sc-inc-gpc1(1) if is_slow
@@ -314,10 +322,12 @@ def render_fixed_part(
         certificates=CERTIFICATE_LIST,
         crowded=int(connections * CROWDED_SHARE),
         slow_milliseconds=SLOW_MILLISECONDS,
+        samples_per_second=SAMPLES_PER_SECOND,
+        always_sampled_milliseconds=ALWAYS_SAMPLED_MILLISECONDS,
         timed_table=TIMED_TABLE,
         odd_table=ODD_TABLE,
-        access_line=_ACCESS_LINE,
-        unanswered_line=_UNANSWERED_LINE,
+        access_line=_ACCESS_LINE + _MEASUREMENT,
+        unanswered_line=_UNANSWERED_LINE + _MEASUREMENT,
         unanswered_label=UNANSWERED_LABEL,
         hops="".join(_hop_rule(number) for number in range(1, MAX_PROXY_HOPS + 1)),
     )

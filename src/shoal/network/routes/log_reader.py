@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.core.top.ids import without_ids
 from shoal.lib.units import SECOND_NS, format_time
 from shoal.model.routes import LoggedRequest, ReadRouteLog, RouteLogRead
 from shoal.network.routes.request_log import FAILED_LOG, SLOW_LOG
@@ -34,7 +35,8 @@ def read_route_log(access_log: Path, call: ReadRouteLog) -> RouteLogRead:
     for each in requests:
         last.append(each)
         total += each.count
-        for counter, key in ((paths, each.host + each.path), (tasks, each.task_id), (clients, each.client.strip("-"))):
+        path = each.host + without_ids(each.path)
+        for counter, key in ((paths, path), (tasks, each.task_id), (clients, each.client.strip("-"))):
             if key and (key in counter or len(counter) < MAX_COUNTED):
                 counter[key] += each.count
     return RouteLogRead(

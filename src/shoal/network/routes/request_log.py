@@ -1,9 +1,11 @@
-"""Sorts HAProxy's lines about requests into the logs. Part of the supervisor, so it imports nothing.
+"""Sorts HAProxy's lines about requests into the logs. Part of the supervisor, so it imports almost nothing.
 
 Failed and slow requests are always kept, since nobody switches a log on before the trouble.
 """
 
 from __future__ import annotations
+
+import _random
 
 FAILED_LOG, SLOW_LOG = "failed.log", "slow.log"
 SLOW_MILLISECONDS = 5000
@@ -17,6 +19,12 @@ _STATUS = b'","status":'
 # of the lines about requests that a task has left unanswered, which HAProxy's converter `debug` writes
 UNANSWERED_LABEL = "unanswered"
 _DEBUG_START, _DEBUG_END = f"[debug] {UNANSWERED_LABEL}: type=str <".encode(), b">\n"
+# in the directory above a generation's, until the daemon takes it
+SAMPLES_FILE = "samples"
+# Each time that so many samples were kept within the window, half as many of the further ones are.
+SAMPLES_PER_HALVING, WINDOW_SECONDS = 3000, 10
+# the rest of a larger answer takes as long as the visitor's line needs
+MAX_TIMED_BYTES = 1 << 20
 
 
 def unwrapped(line: bytes) -> bytes:
@@ -65,3 +73,58 @@ class LineLimiter:
             count = b',"count":%d' % (skipped + 1) if skipped else b""
             kept.setdefault(log, []).append(b"".join((front, mark, path, _STATUS, tail[:-2], count, b"}\n")))
         return kept
+
+
+class Sampler:
+    """Splits HAProxy's lines into those for the logs and the samples for `timing_journal.py`.
+
+    After its JSON, a line has the service's id, how many requests it stands for, the milliseconds until the task's
+    answer began, and whether that is a stream of events.
+    """
+
+    def __init__(self) -> None:
+        self._random = _random.Random()
+        self._window = self._kept_count = 0
+
+    def split(self, lines: list[bytes], now_seconds: int) -> tuple[list[bytes], list[bytes]]:
+        if now_seconds // WINDOW_SECONDS != self._window:
+            self._window, self._kept_count = now_seconds // WINDOW_SECONDS, 0
+        logged, samples = [], []
+        for line in lines:
+            request, _, measurement = line.rpartition(b"}|")
+            try:
+                service_id, weight, began_after, is_stream = measurement.split(b",")
+                head, _, tail = request.rpartition(_STATUS)
+                status, size, milliseconds, task, _ = tail.split(b",")
+                waited = int(began_after) if began_after.isdigit() else None
+                if waited is None or waited >= SLOW_MILLISECONDS or int(status) >= 500 or NO_CLIENT not in head:
+                    logged.append(request + b"}\n")
+                # HAProxy samples only quick answers, and no flood of others may fill the memory
+                thinning = 1 << self._kept_count // SAMPLES_PER_HALVING
+                if self._random.random() * thinning >= 1:
+                    continue
+                time = _time_of(waited, int(milliseconds.partition(b":")[2]), int(size.partition(b":")[2]))
+                fields = (
+                    b"%d" % now_seconds,
+                    service_id,
+                    b"" if b"<" in task else task.split(b'"')[3].partition(b".")[0],
+                    b"%d" % (int(weight) * thinning),
+                    status,
+                    b"" if time is None or status == b"101" or is_stream.startswith(b"1") else b"%d" % time,
+                    head.partition(b'"path":"')[2].replace(b"\\/", b"/"),
+                )
+            except (ValueError, IndexError):
+                # a full pipe has cut it
+                continue
+            self._kept_count += 1
+            samples.append(b"\t".join((*fields, b"\n")))
+        return logged, samples
+
+
+def _time_of(waited_milliseconds: int | None, milliseconds: int, size_bytes: int) -> int | None:
+    """Return how long an answer has taken; None if it has gone on for so long that it is a stream."""
+    if waited_milliseconds is None:
+        return max(milliseconds, 0)
+    if size_bytes > MAX_TIMED_BYTES:
+        return waited_milliseconds
+    return max(milliseconds, 0) if milliseconds - waited_milliseconds < SLOW_MILLISECONDS else None

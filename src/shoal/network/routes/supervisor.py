@@ -16,7 +16,7 @@ import sys
 import time
 
 from shoal.lib.cgroups import move_to_own
-from shoal.network.routes.request_log import NO_CLIENT, LineLimiter, unwrapped
+from shoal.network.routes.request_log import NO_CLIENT, SAMPLES_FILE, LineLimiter, Sampler, unwrapped
 
 # the first is the same for all processes; the second has the backends
 CONFIGURATION_FILES = ("fixed.cfg", "backends.cfg")
@@ -31,6 +31,7 @@ WAITING_SOCKET = "waiting.sock"
 MAX_LOG_BYTES = 1 << 20
 MAX_ACCESS_LOG_BYTES = 50 << 20
 MAX_TROUBLE_LOG_BYTES = 10 << 20
+MAX_SAMPLES_BYTES = 4 << 20
 PIPE_BYTES = 1 << 20
 # a process that ends sooner than this is likely to do so again
 SHORT_LIFE_SECONDS = 1.0
@@ -57,7 +58,7 @@ def append(path: str, lines: list[bytes], limit_bytes: int) -> None:
 def dispatch_output(output: int, access_log: str) -> None:
     """Send each line to the logs of requests, the error log or the daemon, until HAProxy exits."""
     daemon = _socket.socket(_socket.AF_UNIX, _socket.SOCK_DGRAM | _socket.SOCK_NONBLOCK)
-    rest, limiter, directory = b"", LineLimiter(), access_log.rpartition("/")[0]
+    rest, limiter, sampler, directory = b"", LineLimiter(), Sampler(), access_log.rpartition("/")[0]
     while chunk := os.read(output, PIPE_BYTES):
         complete, newline, rest = (rest + chunk).rpartition(b"\n")
         lines = [unwrapped(line + newline) for line in complete.split(newline)] if newline else []
@@ -66,7 +67,8 @@ def dispatch_output(output: int, access_log: str) -> None:
                 daemon.sendto(line[len(_WAITING) : -1], f"../{WAITING_SOCKET}")
             except OSError:
                 break  # no daemon listens; the request says so again in a second
-        requests = [line for line in lines if line.startswith(b"{")]
+        requests, samples = sampler.split([line for line in lines if line.startswith(b"{")], int(time.time()))
+        append(f"../{SAMPLES_FILE}", samples, MAX_SAMPLES_BYTES)
         append(access_log, [line for line in requests if NO_CLIENT not in line], MAX_ACCESS_LOG_BYTES)
         for name, kept in limiter.admit(requests, time.monotonic()).items():
             append(f"{directory}/{name}", kept, MAX_TROUBLE_LOG_BYTES)

@@ -1,0 +1,1 @@
+"""What `shoal stack top` shows: response times by path and release, and what services use."""
