@@ -52,6 +52,7 @@ MODULES = {
         "stacks",
         "releases",
         "standby",
+        "stack_copies",
         "variables",
         "applications",
         "project_files",

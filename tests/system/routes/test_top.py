@@ -11,7 +11,7 @@ from tests.waiting import wait_for
 pytestmark = [pytest.mark.root, pytest.mark.ci]
 
 SERVER = r"""mkdir -p /tmp/cgi-bin; cd /tmp/cgi-bin; echo >../index.html
-page() { printf '#!/bin/sh\nsleep %s; printf "Status: %s\\r\\nContent-Type: %s\\r\\n\\r\\n"' $$2 "$$3" $$4 >$$1; chmod +x $$1; }
+page() { printf '#!/bin/sh\nsleep %s; printf "Status: %s\\r\\nContent-Type: %s\\r\\n\\r\\n"' $$2 "$$3" $$4 >$$1; }
 page search $$SEARCH "200 OK" text/plain; page fail 0 "500 Error" text/plain; page events 0 "200 OK" text/event-stream
 chmod +x *; exec httpd -f -p 8000 -h /tmp"""
 

@@ -43,7 +43,11 @@ NOTE_SECONDS = 3.0
 MAX_REFUSALS_PER_MINUTE = 30
 # by their last word: requests that reveal keys or the files of a container
 _SENSITIVE_READS = ("swarm", "unlockkey", "archive", "export", "ws")
-_ERASING = (("DELETE", "/shoal/stacks/{name}/deployments"), ("DELETE", "/shoal/stacks/{name}/volumes"))
+_ERASING = (
+    ("DELETE", "/shoal/stacks/{name}/deployments"),
+    ("DELETE", "/shoal/stacks/{name}/volumes"),
+    ("POST", "/shoal/stacks/{name}/data-copies"),
+)
 _NAMES_IMAGES = ("/build", "/images/{name:.+}/tag")
 # the store records what these change; the others change nothing or belong to an earlier request
 _UNNOTED = re.compile(

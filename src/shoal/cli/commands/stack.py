@@ -26,6 +26,7 @@ stack = LazyGroup(
     lazy={
         "build": (f"{_HERE}_deploy:build", "Build the images of a stack, and deploy nothing"),
         "config": (f"{_HERE}_deploy:config", "Show the files as one, with variables replaced"),
+        "copy-data": (f"{_HERE}_copy_data:copy_data", "Give a stack the data of another, from one moment"),
         "deploy": (f"{_HERE}_deploy:deploy", "Create or update a stack"),
         "history": (f"{_HERE}_history:history", "List the last deployments of a stack"),
         "logs": ("shoal.cli.commands.service_logs:stack_logs", "Show the logs of a stack's services"),
