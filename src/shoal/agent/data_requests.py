@@ -24,6 +24,7 @@ from shoal.model.volumes.calls import (
     OfferLeases,
 )
 from shoal.model.volumes.pool_calls import PoolCall, PromiseAge, ReadPromise
+from shoal.model.volumes.stack_copies import StackCopyCall
 from shoal.model.volumes.standby import LeaseTerms
 from shoal.rpc.relay import NodeEnd
 
@@ -89,6 +90,11 @@ class DataRequests:
             from shoal.agent.migrate import handle
 
             await end.send(await handle(self._engine, self._parts, call))
+            return
+        if isinstance(call, StackCopyCall):
+            from shoal.agent.backups.stack_copies import NodeStackCopies
+
+            await NodeStackCopies(self._engine, self._parts, self._moves.places, end, receive).handle(call)
             return
         from shoal.agent.backups.archives import ArchiveCall, NodeArchives
         from shoal.agent.backups.saving import BackupCall, NodeBackups

@@ -84,6 +84,14 @@ class TaskPool(Protocol):
     def snapshot_for_backup(self, sources: Collection[str]) -> AbstractAsyncContextManager[Sequence[Path]]:
         """Provide copies of one moment in the form of volumes' directories. Raises ShoalError, OSError."""
 
+    def standby_copy(
+        self, origin_id: str, stack: str, sources: Collection[str]
+    ) -> AbstractAsyncContextManager[Sequence[Path]]:
+        """Like `snapshot_for_backup`, for what another node has sent."""
+
+    async def fill(self, place: Path, origin: Path, stack: str) -> None:
+        """Give a place in the staging area the files of `origin`, in the pool. Raises ShoalError, OSError."""
+
 
 class NodeParts:
     """What all tasks of a node share.

@@ -189,6 +189,17 @@ class StandbyCopies:
                 _write_record(path / in_stack[source].entry, source, in_stack[source])
             yield [path / in_stack[source].entry for source in sources]
 
+    @contextlib.asynccontextmanager
+    async def holding(self, origin_id: str, stack: str, sources: Collection[str]) -> AsyncIterator[Sequence[Path]]:
+        """Provide the directories of a standby copy, which stays during the block although later ones arrive."""
+        with contextlib.ExitStack() as use:
+            async with self._locks[standby_key(origin_id, stack)]:
+                copies = await in_own_thread(self._snapshots.list_of, origin_id, stack)
+                if not copies or not copies[-1].sources.keys() >= set(sources):
+                    raise NotFound(f"{socket.gethostname()} no longer has that standby copy of {stack}")
+                use.enter_context(self._using(copies[-1]))
+            yield [(await in_own_thread(self._snapshots.data_of, copies[-1], each)).parent for each in sources]
+
     @contextlib.contextmanager
     def _using(self, snapshot: PoolSnapshot) -> Iterator[None]:
         """Keep a snapshot during the block. If it has no record afterwards, `remove_needless` removes it."""

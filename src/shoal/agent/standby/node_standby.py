@@ -128,6 +128,14 @@ class NodeStandby:
                 await uninterrupted(in_own_thread(self._snapshots.discard, directories[0].parent))
                 raise
 
+    def standby_copy(
+        self, origin_id: str, stack: str, sources: Collection[str]
+    ) -> contextlib.AbstractAsyncContextManager[Sequence[Path]]:
+        return self._copies.holding(origin_id, stack, sources)
+
+    async def fill(self, place: Path, origin: Path, stack: str) -> None:
+        await self._pooling.fill(place, origin, stack)
+
     # -- for the leader
 
     async def handle(self, end: NodeEnd, receive: Receive, call: pool_calls.PoolCall) -> None:

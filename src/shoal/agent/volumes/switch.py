@@ -17,6 +17,7 @@ from shoal.agent.volumes.users import folder_of, users
 from shoal.core.services.data_sources import is_folder
 from shoal.engine.engine import RuncEngine
 from shoal.engine.volumes.local_volumes import DATA, RECORD_FILE
+from shoal.engine.volumes.transfer.brought_copies import BroughtCopies
 from shoal.engine.volumes.transfer.changes import flush
 from shoal.engine.volumes.transfer.folders import HostFolders, copy_name
 from shoal.engine.volumes.transfer.rsync import SINGLE_FILE
@@ -39,6 +40,7 @@ class VolumeSwitch:
         self._places = places
         self._staging_area = places.staging_area
         self._folders = HostFolders(places.staging_area)
+        self._brought = BroughtCopies(places.staging_area)
 
     async def adopt(self, call: calls.AdoptCopies) -> None:
         """Adopt all copies or none: a database and its log must be of one moment.
@@ -50,6 +52,8 @@ class VolumeSwitch:
         with _undecided("cannot tell which data it has"):
             due = [name for name in call.volumes if not self.has_arrived(call.move_id, name)]
             old_places = self._staging_area.begun_switch(call.move_id)
+            last_ids = {name: self._brought.last_move_id(name) for name in due if call.is_kept_once}
+            brought = {name for name, last_id in last_ids.items() if last_id and self.has_arrived(last_id, name)}
         async with self._parts.gates.replacing([*due, *old_places]):
             try:
                 if due:
@@ -69,6 +73,10 @@ class VolumeSwitch:
                         await self._put_back(name, old, call.move_id)
                 raise
         await self._parts.stamps.note_arrival(call.volumes)
+        for name in last_ids:
+            await asyncio.to_thread(
+                self._brought.note, name, call.move_id, old_places[name] if name in brought else None
+            )
         with _undecided("cannot complete the switch"):
             await asyncio.to_thread(self._staging_area.end_switch, call.move_id)
         await self._places.release(call.move_id)

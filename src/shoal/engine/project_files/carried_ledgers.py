@@ -15,7 +15,7 @@ import msgspec
 
 from shoal.core.project_files.merging import Ledger
 from shoal.engine.project_files.filled_mount import FilledMount, ledger_directory, ledger_name
-from shoal.model.base import Struct
+from shoal.model.base import Struct, replace
 
 # in the directory of a copy, beside its data
 LEDGERS = "ledgers"
@@ -75,6 +75,16 @@ class CarriedLedgers:
 
     def _mount(self, source: str) -> FilledMount:
         return FilledMount(self._data_root, source, "")
+
+
+def predate_ledgers(copy: Path) -> None:
+    """Let the project's files in a copy for another stack count as older than any of its releases."""
+    for file in (copy / LEDGERS).glob(_LEDGER_NAMES):
+        if file.is_symlink():
+            continue
+        with suppress(msgspec.DecodeError):
+            ledger = msgspec.msgpack.decode(file.read_bytes(), type=Ledger)
+            file.write_bytes(msgspec.msgpack.encode(replace(ledger, created_at_ns=0)))
 
 
 def _ledgers_within(directory: Path, folder: str) -> Iterator[tuple[Path, str]]:

@@ -34,6 +34,7 @@ from shoal.manager.volumes.nodes import (
 )
 from shoal.manager.volumes.scratch_services import subject_of, trial_service
 from shoal.manager.volumes.seeding import seed_from_standby_copy, seeded_sources
+from shoal.manager.volumes.stack_copies import fill_copies
 from shoal.manager.volumes.work import DataWork
 from shoal.manager.volumes.worker_access import repository_on
 from shoal.model.actions import Action
@@ -135,7 +136,8 @@ class MoveDriver:
         await self._streams.request(move.target_id, check)
         # now, since nothing but a pass may change the copy once the passes have begun
         await seed_from_standby_copy(self._work, move, seeded)
-        checked = replace(checked, phase=Phase.COPYING, size_bytes=measured.size_bytes, labels=measured.labels)
+        labels = move.labels | measured.labels
+        checked = replace(checked, phase=Phase.COPYING, size_bytes=measured.size_bytes, labels=labels)
         await self._write(move, lambda view: [MOVES.put(view, move.id, checked)])
 
     def _revisions(self, move: Move) -> tuple[Revision, ...]:
@@ -148,16 +150,7 @@ class MoveDriver:
             # A restore doesn't wait for an update: one that hangs may be the very reason for it.
             return (unfinished_work if move.is_restore else reason_to_wait)(view, move.volumes, move.source_id)
 
-        if move.is_from_pool:
-            await self._clone(move)
-        elif not move.is_restore:
-            await self._stage_in_pool(move)
-            await self._make_passes(move)
-        elif not move.is_import:
-            await self._fetch(move, move.snapshots)
-        elif self._upload_warnings is None:
-            self._report("unpacking")
-            self._upload_warnings = await relay_upload(self._work, move)
+        await self._fill(move)
         untouched = await self._load_dump(move) if move.dump_id else ()
         if files := files_beside_dump(move, untouched):
             await self._fetch(move, files)
@@ -184,6 +177,20 @@ class MoveDriver:
             return steps.plan_stop(view, copied, self._work.ids.new, now_ns)
 
         await self._write(move, plan)
+
+    async def _fill(self, move: Move) -> None:
+        if move.is_from_pool:
+            await self._clone(move)
+        elif not move.is_restore:
+            await self._stage_in_pool(move)
+            await self._make_passes(move)
+        elif move.stack_copy is not None:
+            await fill_copies(self._work, move, move.stack_copy, self._until)
+        elif not move.is_import:
+            await self._fetch(move, move.snapshots)
+        elif self._upload_warnings is None:
+            self._report("unpacking")
+            self._upload_warnings = await relay_upload(self._work, move)
 
     async def _clone(self, move: Move) -> None:
         for volume, snapshot_id in move.snapshots.items():
@@ -306,6 +313,7 @@ class MoveDriver:
         adopt = calls.AdoptCopies(move_id=move.id, volumes=move.copied, replaces=move.is_restore, labels=move.labels)
         adopt = replace(adopt, options=steps.options_of_bound_folders(self._work.store.view, move))
         adopt = replace(adopt, outdated=to_set_aside(self._store.view, move.copied, move.target_id))
+        adopt = replace(adopt, is_kept_once=move.stack_copy is not None and move.stack_copy.is_kept_once)
         await self._streams.request(move.target_id, adopt)
         try:
             await self._until(lambda view: _unlisted(view, move, move.target_id, are_there=True), LISTING_SECONDS)

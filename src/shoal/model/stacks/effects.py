@@ -49,6 +49,8 @@ class Kind(StrEnum):
     FILES_ARE_DELETED = "files-are-deleted"
     # a failover goes on from a standby copy
     WRITES_ARE_LOST = "writes-are-lost"
+    # by that of another stack
+    DATA_IS_REPLACED = "data-is-replaced"
     VARIABLE_CHANGES = "variable-changes"
     # it is removed or becomes blank
     VARIABLE_GOES = "variable-goes"

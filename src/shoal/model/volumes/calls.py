@@ -18,6 +18,7 @@ from shoal.model.objects import Config, Revision, Secret, Task
 from shoal.model.volumes.kinds import Sighting
 from shoal.model.volumes.moves import Progress
 from shoal.model.volumes.pool_calls import PoolCall, PoolResponse
+from shoal.model.volumes.stack_copies import StackCopyCall
 from shoal.model.volumes.standby import LeaseTerms
 
 # Unacknowledged pieces of a copy in each direction. With their acknowledgements they fit into a stream's inbox.
@@ -295,6 +296,8 @@ class AdoptCopies(Struct, Call[Done], tag="adopt-copies"):
     options: dict[str, dict[str, str]] = {}
     # the node's data that is replaced in any case, each with the time that names its next place, or 0 for now
     outdated: dict[str, int] = {}
+    # see `StackCopy`
+    is_kept_once: bool = False
 
 
 class DiscardCopies(Struct, Call[Done], tag="discard-copies"):
@@ -490,6 +493,7 @@ DataCall = (
     | ApplyFiles
     | LookAtData
     | PoolCall
+    | StackCopyCall
 )
 CopyFrame = CopyPiece | CopyPieceTaken
 DataResponse = (

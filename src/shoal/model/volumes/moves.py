@@ -7,6 +7,7 @@ from enum import StrEnum
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct
 from shoal.model.records import RecordKind
+from shoal.model.volumes.stack_copies import StackCopy
 from shoal.model.volumes.standby import POOL
 
 # In place of a snapshot's id: a client sends the data.
@@ -71,6 +72,8 @@ class Move(Struct):
     # for a failover of data: as in `PastFailover`
     lost_from_ns: int = 0
     lost_until_ns: int = 0
+    # for an import from another stack
+    stack_copy: StackCopy | None = None
 
     @property
     def is_restore(self) -> bool:

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.standby.pooling import data_on, has_data_on, is_standby_on, pooled_of_stack
+from shoal.core.data.standby.previews import is_preview
 from shoal.core.data.volumes.moves.groups import Groups
 from shoal.core.data.volumes.moves.obstacles import conflicting_move
 from shoal.core.services.constraint import may_run_on
@@ -63,6 +64,8 @@ def wanted_standby(view: SwarmView, key: str, now_ns: int) -> Standby | None:
         return None
     node_id, _, stack = key.partition("/")
     node, stored = view.node(node_id), STANDBYS.get(view, key)
+    if is_preview(view, stack):
+        return None
     if node is None:
         orphan = stored and replace(stored, orphaned_at_ns=stored.orphaned_at_ns or now_ns)
         return orphan if orphan is not None and now_ns - orphan.orphaned_at_ns < ORPHAN_KEPT_NS else None
