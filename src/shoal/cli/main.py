@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import errno
+import os
+import re
 import sys
 from typing import NoReturn
 
@@ -11,10 +13,13 @@ import click
 from shoal import __version__
 from shoal.cli.catalogue import TOP
 from shoal.cli.grammar import EXIT_FAILED, EXIT_USAGE, NEGATION, LazyGroup, WrongWords
-from shoal.errors import ShoalError
+from shoal.errors import InvalidArgument, ShoalError
 
 MAX_ERROR_LINE_CHARACTERS = 4000
 EXIT_INTERRUPTED = 130
+MAX_QUOTED_CHARACTERS = 60
+# how Python keeps the bytes of an argument that aren't UTF-8
+_UNDECODED_BYTE = re.compile("[\udc80-\udcff]")
 
 COMMANDS: dict[str, tuple[str, str]] = {
     "swarm": ("shoal.cli.commands.swarm:swarm", "Manage the swarm: create, join, change, leave"),
@@ -113,7 +118,9 @@ def shoal(**given: object) -> None:
 
 def main(arguments: list[str] | None = None) -> NoReturn:
     """Run a command line and exit: 0 success, 1 refused or failed, 125 invalid flag, 130 interrupted."""
+    words = sys.argv[1:] if arguments is None else arguments
     try:
+        _refuse_other_encodings(words)
         shoal.main(args=arguments, prog_name="shoal", standalone_mode=False)
     except click.exceptions.NoArgsIsHelpError as error:
         # like docker, show the help of a group that is called without a command
@@ -128,7 +135,13 @@ def main(arguments: list[str] | None = None) -> NoReturn:
     except (click.Abort, KeyboardInterrupt):
         sys.exit(EXIT_INTERRUPTED)
     except ShoalError as error:
-        click.echo(_error_text(error, sys.argv[1:] if arguments is None else arguments), err=True)
+        click.echo(_error_text(error, words), err=True)
+        sys.exit(EXIT_FAILED)
+    except UnicodeEncodeError:
+        # a local file's name is fine until it has to be sent
+        if (word := next(filter(_UNDECODED_BYTE.search, words), None)) is None:
+            raise
+        click.echo(_encoding_text(word), err=True)
         sys.exit(EXIT_FAILED)
     except BrokenPipeError:
         # the reader has closed our output, as `head` does
@@ -142,6 +155,20 @@ def main(arguments: list[str] | None = None) -> NoReturn:
         )
         sys.exit(EXIT_FAILED)
     sys.exit(0)
+
+
+def _refuse_other_encodings(words: list[str]) -> None:
+    """Only the name of a local file may have any bytes. Raises InvalidArgument."""
+    for word in filter(_UNDECODED_BYTE.search, words):
+        path = word.partition("=")[2] if word.startswith("-") else word
+        is_new_file = "/" in path and os.path.isdir(os.path.dirname(path))  # noqa: PTH112, PTH120 - pathlib is slow to import
+        if not is_new_file and not os.path.lexists(path):
+            raise InvalidArgument(_encoding_text(word))
+
+
+def _encoding_text(word: str) -> str:
+    shown = repr(os.fsencode(word[:MAX_QUOTED_CHARACTERS])).removeprefix("b")
+    return f"the argument {shown} is not text in UTF-8: set your terminal to UTF-8, or convert it with iconv"
 
 
 def _error_text(error: ShoalError, words: list[str]) -> str:

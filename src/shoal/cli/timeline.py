@@ -16,19 +16,20 @@ MIN_TEXT_WIDTH = 30
 
 
 def timeline_lines(timeline: Json, columns: int | None = None) -> Iterator[str]:
-    """With the `columns` of a terminal, incidents stand below their causes."""
+    """Incidents stand below their causes. Lines are wrapped at the `columns` of a terminal."""
     entries, day = timeline["Entries"], timeline["Since"][:10]
     yield f"Since {time_text(timeline['Since'])}:{'' if entries else ' no incident and no change.'}"
     width = min(max((len(each["Subject"]) for each in entries), default=0), MAX_SUBJECT_WIDTH)
-    for each, *effects in _by_cause(entries) if columns else ([each] for each in entries):
+    for each, *effects in _by_cause(entries):
         if each["Time"][:10] != day:
             yield (day := each["Time"][:10])
         subject = printable_line(each["Subject"]).ljust(width)
         if each["Severity"] == "failure":
             subject = paint(subject, RED)
         lines = [_duration(each) + printable_line(each["Text"])]
+        lines += (printable_line(f"- {_duration(one)}{one['Text']}") for one in effects)
         if columns:
-            texts = (each.get("Visitors", ""), *lines, *(f"- {_duration(one)}{one['Text']}" for one in effects))
+            texts = (each.get("Visitors", ""), *lines)
             lines = [line for text in texts for line in wrapped(text, max(columns - width - 12, MIN_TEXT_WIDTH), "")]
         yield f"{each['Time'][11:19]}  {subject}  " + f"\n{'':<{width + 12}}".join(lines)
         # the other remedies are for a failure that lasts, which the status of the present shows

@@ -16,9 +16,9 @@ from shoal.cli.log_output import log_query, print_frames, print_raw
 from shoal.cli.moments import SINCE_HELP
 from shoal.cli.screen import state_colour
 from shoal.cli.session import Column, connect, filter_query, labels_text, print_list
-from shoal.client.connection import RemoteError
+from shoal.client.connection import DaemonUnreachable, RemoteError
 from shoal.client.streams import MULTIPLEXED
-from shoal.errors import ShoalError
+from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.texts import age_text, ellipsis, shorten_id, size_text, utc_text
 from shoal.language.values import parse_int
 from shoal.lib.json_types import ReadOnlyJson
@@ -123,6 +123,8 @@ def _ports_text(item: ReadOnlyJson) -> str:
 @command("logs", "[OPTIONS] CONTAINER", "Show a container's logs")
 @flag("--details", text="Show the log driver's extra attributes")
 @flag("--follow", text="Follow the log output", short="-f")
+@flag("--grep", "string", "Show only those lines of a service or a task that contain this literal text")
+@flag("--ignore-case", text="With --grep, ignore the difference between upper and lower case", short="-i")
 @flag("--no-color", text="Don't colour the names of a service's tasks")
 @flag("--no-log-prefix", text="Don't begin a service's lines with their task")
 @flag("--since", "string", SINCE_HELP)
@@ -132,19 +134,29 @@ def _ports_text(item: ReadOnlyJson) -> str:
 def logs(name: str, **given: Any) -> None:
     """Show the logs of a container, or else of the service with that name, like `shoal exec`."""
     name = full_name(name)
+    if given["grep"] is not None or given["ignore_case"]:
+        refusal = f"{name} is no service or task: for another container, pipe its log into grep"
+        _print_service_log(name, given, InvalidArgument(refusal))
+        return
     try:
         _print_log(name, given)
     except RemoteError as error:
         if error.http_status != HTTPStatus.NOT_FOUND:
             raise
-        from shoal.cli.commands.service import find_service_or_task
-        from shoal.cli.commands.service_logs import print_service_log
+        _print_service_log(name, given, error)
 
-        try:
-            find_service_or_task(connect(), name)
-        except ShoalError:
-            raise error from None
-        print_service_log(name, defaultdict(lambda: None, given, raw=given["no_log_prefix"]))
+
+def _print_service_log(name: str, given: dict[str, Any], if_missing: ShoalError) -> None:
+    from shoal.cli.commands.service import find_service_or_task
+    from shoal.cli.commands.service_logs import print_service_log
+
+    try:
+        find_service_or_task(connect(), name)
+    except DaemonUnreachable:
+        raise
+    except ShoalError:
+        raise if_missing from None
+    print_service_log(name, defaultdict(lambda: None, given, raw=given["no_log_prefix"]))
 
 
 def _print_log(name: str, given: dict[str, Any]) -> None:

@@ -18,6 +18,9 @@ from shoal.language.values import parse_positive_duration, parse_uint
 from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 
+# without a terminal
+LOG_COLUMNS = 120
+
 
 @command("history", "[OPTIONS] [STACK]", "List the last deployments of a stack")
 @flag("--format", "string", "json, or a template such as {{.Number}}")
@@ -42,11 +45,10 @@ def history(name: str | None, format: str | None) -> None:  # noqa: A002
         Column("Obstacle", "OBSTACLE", _obstacle_text),
     ]
     rows = connect().get(f"/shoal/stacks/{name}/deployments")
-    width = terminal_width()
-    if format is not None or width is None:
+    if format is not None:
         print_list(columns, rows, format)
         return
-    for line in history_lines(columns, rows, width):
+    for line in history_lines(columns, rows, terminal_width() or LOG_COLUMNS):
         click.echo(line)
 
 

@@ -23,7 +23,7 @@ MAX_NODES_UNASKED = 10
 
 
 @command("status", "[OPTIONS]", "Show what in the swarm needs a person, and fail if anything does")
-@flag("--all", text="In a terminal, show every finding instead of one entry for each cause")
+@flag("--all", text="Show every finding instead of one entry for each cause")
 @flag("--format", "string", "json")
 @flag("--since", "string", "Also list incidents and changes since a time (22:00) or a duration ago (12h, 7d)")
 @flag("--what-if", text="Say for every node what its loss would cost")
@@ -55,7 +55,7 @@ def status(all: bool, format: str | None, since: str | None, what_if: bool) -> N
     if since is not None and format is None:
         click.echo("\n".join(("", *timeline_lines(found["Timeline"], width))))
     if found["Alerts"]:
-        raise ShoalError(counted(len(found["Alerts"] if width is None else causes_among(found["Alerts"])), "alert"))
+        raise ShoalError(counted(len(found["Alerts"] if all or format else causes_among(found["Alerts"])), "alert"))
 
 
 def _print_emergency(found: Json, width: int) -> None:

@@ -17,8 +17,9 @@ from shoal.lib.json_types import Json
 from shoal.lib.safe_text import printable_line
 from shoal.lib.units import SECOND_NS, moment_text, parse_time_ns
 from shoal.model.status.finding import RISK
-from shoal.model.status.remedies import RemedyStep, single_step
+from shoal.model.status.remedies import RemedyStep, as_prose, single_step
 
+MAX_PLAIN_EFFECTS = 5
 HEADINGS = {"Unknown": "Unknown:", "Risks": "Risks:", "Silenced": "Silenced or accepted:"}
 
 
@@ -30,9 +31,9 @@ def causes_among(findings: Sequence[Json]) -> list[Json]:
 
 
 def finding_lines(findings: Sequence[Json], *, is_red: bool = False, is_grouped: bool = True) -> Iterator[str]:
-    """Yield an entry for each cause in a terminal, and otherwise the lines that scripts read."""
+    """Yield an entry for each cause. Only a terminal gets wrapped lines."""
     if (width := terminal_width()) is None:
-        yield from _plain_lines(findings, is_red=is_red)
+        yield from _plain_lines(_summed_up(findings) if is_grouped else findings, is_red=is_red)
         return
     for each in causes_among(findings) if is_grouped else findings:
         yield from _entry(each, (each.get("Summary") if is_grouped else None) or {}, width, is_red=is_red)
@@ -68,6 +69,23 @@ def wrapped(text: str, width: int, prefix: str) -> list[str]:
     )
 
 
+def _summed_up(findings: Sequence[Json]) -> list[Json]:
+    """Return the causes, each with the remedy for all that follows from it, and with those as its `Effects`."""
+    summed = []
+    for cause in causes_among(findings):
+        summary = cause.get("Summary") or {}
+        followers = [each for each in findings if summary and each.get("ExplainedBy") == cause["Key"]]
+        # a log has no room for every task of a dead host
+        effects = [each["Text"] for each in followers[:MAX_PLAIN_EFFECTS]]
+        if further := len(followers) - len(effects):
+            effects.append(f"and {further} more; see `shoal status --all`")
+        steps = [RemedyStep(each["Text"], each["Command"]) for each in summary.get("Steps", ())] if followers else []
+        effects = list(filter(None, (summary.get("Visitors"), *effects)))
+        log = next(filter(None, (each.get("Log") for each in (cause, *followers))), ())
+        summed.append(cause | {"Effects": effects, "Remedy": as_prose(steps) or cause["Remedy"], "Log": log})
+    return summed
+
+
 def _plain_lines(findings: Sequence[Json], *, is_red: bool) -> Iterator[str]:
     width = max((len(each["Kind"]) for each in findings), default=0)
     for each, following in zip(findings, [*findings[1:], {}], strict=False):
@@ -77,6 +95,7 @@ def _plain_lines(findings: Sequence[Json], *, is_red: bool) -> Iterator[str]:
         if each.get("Severity") == RISK and following.get("Remedy") == each["Remedy"]:
             # risks with one cause, such as a swarm without backups, share their remedy
             del details[0]
+        details[:0] = (f"- {effect}" for effect in each.get("Effects", ()))
         if "Since" in each:
             silence = f", {silence_text(each)}" if "Accepted" in each else ""
             details.append(f"({each['Kind']} {each['Subject']}, since {time_text(each['Since'])}{silence})")

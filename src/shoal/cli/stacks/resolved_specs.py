@@ -80,7 +80,7 @@ def _resolved_or_live(current: CurrentStack, image: str, found: ResolvedImage, *
         current.unchecked_images.add(image)
     if not quiet and is_known:
         current.effects.append(caution(f"image {image} stays as it is, even if a newer one was pushed: {found.error}"))
-    elif not quiet:
+    elif not quiet and image not in current.built:
         warn_of_missing_digest(found)
     return ResolvedImage(min(live)) if is_known else found
 

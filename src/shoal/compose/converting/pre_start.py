@@ -31,6 +31,11 @@ _INHERITED = (
     "depends_on", "working_dir", "logging", "platform",
 )  # fmt: skip
 _INHERITED_WITH_IMAGE = ("image", "pull_policy", "user", "group_add")
+# Compose allows these in a step too
+_ONLY_OF_SERVICES = frozenset(
+    (*_INHERITED, *_INHERITED_WITH_IMAGE, "entrypoint", "env_file", "networks", "labels", "cap_add", "cap_drop",
+     "devices", "read_only", "init", "sysctls", "ulimits", "umask", "security_opt", "shm_size", "mem_limit", "cpus")
+) - _STEP_KEYS  # fmt: skip
 # labels that say where the data is, who may use it, and whether it matters
 _DATA_LABELS = ("shoal.home", "shoal.shared-data", "shoal.backup.skip", "shoal.replaceable", "shoal.stateful")
 # a step waits for the earlier ones as long as its service does
@@ -74,6 +79,11 @@ def _steps(stack: str, name: str, service: Fields, taken: Collection[str]) -> It
 
 
 def _step_fields(step: Cursor, service: Fields, built_image: str) -> dict[str, Cursor]:
+    for key in sorted(step.fields().keys() & _ONLY_OF_SERVICES):
+        raise step.fields()[key].error(
+            f"{key} isn't available for a step: make the step a service of its own, and wait for it with depends_on "
+            "and service_completed_successfully"
+        )
     own = {key: field for key, field in step.fields(_STEP_KEYS).items() if field.value not in (None, "")}
     if "per_replica" in own and own.pop("per_replica").boolean():
         raise step.error("per_replica isn't available: a step runs once; remove it, or use the service's entrypoint")

@@ -353,7 +353,7 @@ def _references(conversion: Conversion, kind: str, cursor: Cursor) -> list[Json]
 _NETWORK_KEYS = frozenset(
     {
         "aliases", "driver_opts", "ipv4_address", "ipv6_address", "link_local_ips", "mac_address", "priority",
-        "gw_priority", "interface_name",
+        "gw_priority", "interface_name", "use_service_name_alias",
     }
 )  # fmt: skip
 
@@ -380,12 +380,13 @@ def _networks(conversion: Conversion, name: str, fields: Mapping[str, Cursor]) -
             continue
         conversion.networks_used.add(key)
         options = cursor.fields(_NETWORK_KEYS)
-        for unusable in sorted(set(options) - {"aliases", "driver_opts"}):
+        for unusable in sorted(set(options) - {"aliases", "driver_opts", "use_service_name_alias"}):
             conversion.warn(options[unusable], f"{unusable} is ignored: tasks get their addresses from the swarm")
         target = conversion.networks.get(key, f"{conversion.stack}_{key}")
         network: Json = {"Target": target}
         if target not in PREDEFINED_NETWORKS:
-            network["Aliases"] = [*(options["aliases"].texts() if "aliases" in options else []), name]
+            has_own_name = "use_service_name_alias" not in options or options["use_service_name_alias"].boolean()
+            network["Aliases"] = [*(options["aliases"].texts() if "aliases" in options else []), *[name] * has_own_name]
         if "driver_opts" in options:
             network["DriverOpts"] = options["driver_opts"].labels()
         found.append(network)

@@ -22,6 +22,7 @@ REFUSED = {
     "uts": "remove it, and for the node's name write hostname: '{{.Node.Hostname}}'",
     "cgroup": "remove it; a mount of /sys/fs/cgroup shows the node's groups",
     "userns_mode": "tasks have the node's users; remove it, and set user",
+    "umask": "begin the command or the entrypoint with it, as in sh -c 'umask 027 && exec PROGRAM'",
     "device_cgroup_rules": "name the devices, or their directory, in devices",
 }
 # what tasks get anyway
@@ -48,6 +49,9 @@ def _has_effect(key: str, fields: Fields) -> bool:
     value = fields[key].value
     if key == "use_api_socket":
         return fields[key].boolean()
+    if key == "umask":
+        # YAML reads 0022 as the number 18
+        return value not in (None, "", 0o22, "22", "022", "0022")
     if key == "runtime" and value == "nvidia":
         return not gpu_names(fields)
     return bool(value) and value != _USUAL_VALUES.get(key)

@@ -49,7 +49,7 @@ from shoal.model.stacks.effects import Effect, file_advice
 from shoal.model.variables import StoredVariables
 
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
-TOP_KEYS = frozenset({*SECTIONS, "version", "name", "include", "models"})
+TOP_KEYS = frozenset({*SECTIONS, "version", "name", "include", "models", "jobs"})
 NAME_VARIABLE = "COMPOSE_PROJECT_NAME"
 _PERSONAL_FOLDERS = {"HOME": "~", "PWD": "."}
 MAX_INCLUDE_DEPTH = 16
@@ -274,6 +274,11 @@ class Loader:
         for key, cursor in top.fields(TOP_KEYS, problems=self._problems).items():
             if key in SECTIONS:
                 cursor.fields()
+            elif key == "jobs" and cursor.value:
+                self._problems.add(
+                    f"{cursor.where}: jobs aren't available: make each a service, with the label shoal.schedule in "
+                    "deploy.labels for a schedule, or with a profile and `shoal stack run` to run it by hand"
+                )
         version = document.pop("version", None)
         if version is not None and str(version).split(".")[0] in {"1", "2"}:
             position = document.positions["version"]

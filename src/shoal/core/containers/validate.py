@@ -30,6 +30,9 @@ HEALTH_KINDS = ("", "NONE", "CMD", "CMD-SHELL")
 APP_ARMOR_MODES = ("", "default", "disabled")
 NANOSECONDS_PER_MILLISECOND = 1_000_000
 
+# MAX_ARG_STRLEN with pages of 4 KiB, without the closing zero
+MAX_TEXT_BYTES = 32 * 4096 - 1
+
 
 def normalise_container(spec: ContainerSpec) -> ContainerSpec:
     """Return `spec` in canonical form: types in lower case, isolation stated.
@@ -133,6 +136,20 @@ def validate_container(spec: ContainerSpec) -> None:
         check_health(spec.healthcheck, "ContainerSpec: ", "HealthConfig")
     if spec.stop_grace_period is not None and spec.stop_grace_period < 0:
         raise InvalidArgument("--stop-grace-period cannot be negative")
+    check_process_texts(spec.env, (*spec.command, *spec.args))
+
+
+def check_process_texts(variables: Sequence[str], words: Sequence[str]) -> None:
+    """Refuse what Linux wouldn't start a process with. Raises InvalidArgument."""
+    named = [
+        (f"the variable {each.partition('=')[0][:64]}", each) for each in variables if len(each) * 4 > MAX_TEXT_BYTES
+    ]
+    for what, text in (*named, *(("a word of the command", each) for each in words)):
+        if (size_bytes := len(text.encode(errors="replace"))) > MAX_TEXT_BYTES:
+            raise InvalidArgument(
+                f"{what} has {size_bytes} bytes, and Linux gives a process at most {MAX_TEXT_BYTES}: "
+                "put it into a secret or a config, which the task reads as a file"
+            )
 
 
 def check_mount(mount: Mount) -> None:

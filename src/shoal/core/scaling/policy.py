@@ -105,7 +105,8 @@ def check_scaling(spec: ServiceSpec) -> None:
     stateful = STATEFUL.of(spec.labels)
     if policy.maximum > 1 and (stateful or (stateful is None and (keeps_data(spec) or HOME.is_set(spec.labels)))):
         raise AUTOSCALE.refusal(
-            f"each replica would have data of its own: use 0-1, or {STATEFUL}=false if that data may be left behind"
+            "its data is on one node, which no replica on another could reach: use 0-1 or a fixed number of replicas, "
+            f"or {STATEFUL}=false if each node may have data of its own"
         )
     _check_targets(spec, policy)
     if policy.minimum == 0:

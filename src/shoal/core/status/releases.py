@@ -6,8 +6,11 @@ finding. A rollback that a person has asked for has no `cause`, and is no findin
 
 from __future__ import annotations
 
+import re
+
 from shoal.core.orchestrate.phase import awaits_promotion, is_halted, is_rollback, is_under_way
 from shoal.core.orchestrate.trial import has_failed
+from shoal.core.services.stack import stack_label
 from shoal.core.status.failed_tasks import cause_of, last_changed, remedy_for
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import awaits_service, fails_health_check, is_unplaceable
@@ -21,6 +24,8 @@ from shoal.model.status.kinds import RELEASE
 
 # a rollback begins after the failure that causes it
 FAILED_BEFORE_NS = 60 * SECOND_NS
+# Docker's words, which the API keeps for the programs that look for them
+_DOCKERS_REASON = re.compile(r"due to failure or early termination of task \w+(: task(?=: ))?")
 
 
 def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Finding | None:
@@ -49,7 +54,17 @@ def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Fin
         # A rollback that fails is news too, and any other number makes it a new occurrence.
         occurrence += 1
     since_ns = status.completed_at_ns or status.started_at_ns
-    return row.about(service, since_ns, why=text, task_id=failed.id if failed else "", occurrence=occurrence)
+    stack = stack_label(service.spec)
+    is_deployed = bool(service.deployment_id) and service.manual_change is None
+    return row.about(
+        service,
+        since_ns,
+        why=_DOCKERS_REASON.sub("because a task has ended", text),
+        task_id=failed.id if failed else "",
+        occurrence=occurrence,
+        stack=stack if is_deployed else "",
+        alone="" if is_deployed and stack else service.spec.name,
+    )
 
 
 def _with_cause(text: str, error: str, cause: str) -> str:

@@ -311,7 +311,7 @@ FAILED_REHEARSAL = Cause("failed-rehearsal", kinds.BACKUP, "{slot}: the rehearsa
     steps=(RemedyStep("remove the cause (a service that needs a network takes --backup-check files), then:",
                       "shoal volume rehearse {volume}"),),
     over="rehearsals of the backup of {slot} no longer fail", check="rehearsal of {slot}")
-UNPROVEN_BACKUP = Cause("unproven-backup", kinds.BACKUP, "{slot}: its backup has never been restored",
+UNPROVEN_BACKUP = Cause("unproven-backup", kinds.BACKUP, "{slot}: its backup has never been rehearsed",
     meaning="No rehearsal has succeeded yet.",
     steps=(RemedyStep("{obstacle}"), RemedyStep("try it:", "shoal volume rehearse {volume}")),
     severity=RISK, check="rehearsal of {slot}")
@@ -348,7 +348,8 @@ PAUSED_RELEASE = Cause("paused-release", kinds.RELEASE, "service {name}: {why}",
     over="service {name} no longer has a failed release")
 UNDONE_RELEASE = Cause("undone-release", kinds.RELEASE, "a release of service {name} was rolled back {why}",
     meaning="An update was rolled back automatically.",
-    steps=(RemedyStep("deploy a fix, or accept the earlier release with", "shoal service update {name}"),),
+    steps=(RemedyStep("deploy a fix, or accept the earlier release with", "shoal rollback {stack}"),
+           RemedyStep("deploy a fix, or accept the earlier release with", "shoal service update {alone}")),
     over=PAUSED_RELEASE.over)
 HALF_DEPLOYED = Cause("half-deployed", kinds.RELEASE, "deployment {number} has left stack {name} half changed: {why}",
     meaning="A deployment has failed, and couldn't be undone completely.",
