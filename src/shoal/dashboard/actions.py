@@ -58,6 +58,8 @@ ACTIONS: dict[str, Action] = {
     "rollback-to": _started("service", "rollback", "--detach", "--to={revision}", "{service}", needs_consent=True),
     "promote": _started("service", "promote", "--detach", "{service}"),
     "return-to": _started("stack", "rollback", "--detach", "--to={deployment}", "{stack}", needs_consent=True),
+    "accept-release": _started("service", "update", "--detach", "{service}", program="docker"),
+    "accept-deployment": _started("stack", "rollback", "--detach", "{stack}", needs_consent=True),
     "remove-service": Action(words=("service", "rm", "{service}"), asks=True, needs_consent=True, is_destructive=True),
     "remove-stack": Action(words=("stack", "rm", "{stack}"), asks=True, needs_consent=True, is_destructive=True),
     "activate": Action(words=("node", "update", "--availability=active", "{node}")),

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from http import HTTPStatus
+from typing import Any
+from urllib.parse import quote
 
-from shoal.client.connection import WARNING_HEADER, Client, RemoteError
+from shoal.client.connection import WARNING_HEADER, Client, RemoteError, UnknownRequest
 from shoal.compose.wording import changes, settings_of, shown_text, unwritten_changes, with_network_names
 from shoal.dashboard.swarm_state import task_row
+from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 
 REVISIONS_SHOWN = 10
@@ -57,6 +61,16 @@ def service_tasks(client: Client, service_id: str) -> list[Json]:
         for task in tasks
     ]
     return sorted(found, key=lambda each: -each["row"][5])
+
+
+def stack_state(client: Client, stack: str) -> list[Any]:
+    """Return a stack's services and its deployments. Its specs wouldn't do: each scheduled run changes one."""
+    services = client.get("/services", {"filters": json.dumps({"label": [f"{NAMESPACE_LABEL}={stack}"]})})
+    deployments = []
+    # Docker keeps none
+    with contextlib.suppress(UnknownRequest):
+        deployments = client.get(f"/shoal/stacks/{quote(stack, safe='')}/deployments")
+    return [sorted(each["ID"] for each in services), [(each["Number"], each["CreatedAt"]) for each in deployments]]
 
 
 def volume_snapshots(client: Client, volume: str) -> Json:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any
 
@@ -13,6 +13,7 @@ from shoal.client.exchange import Response
 from shoal.client.streams import parse_details, read_frames
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.language.stack_labels import SEARCHED_HEADER
+from shoal.lib.safe_text import without_colours
 from shoal.model.base import Struct
 from shoal.model.containers.container import TASK_ID_LABEL
 
@@ -49,7 +50,9 @@ def log_query(choice: LogChoice) -> Query:
     if choice.until or choice.search:
         # a tail would be taken before these filters
         tail = "all"
-    times = {"since": choice.since, "until": choice.until, "follow": choice.until is None}
+    # the page shows whole seconds, and a line's own time must include it
+    until = choice.until and f"{choice.until}.999999999"
+    times = {"since": choice.since, "until": until, "follow": choice.until is None}
     return {**times, "tail": tail, "removed": True, "grep": choice.search, "ignoreCase": bool(choice.search)}
 
 
@@ -63,15 +66,14 @@ async def follow_log(client: Client, choice: LogChoice, send: Send) -> None:
     # Docker can't search
     wanted_text = "" if stream.header(SEARCHED_HEADER) else choice.search.lower()
     lines: deque[Line] = deque(maxlen=MAX_LINES)
-    lock, count = threading.Lock(), 0
+    lock, counts = threading.Lock(), Counter[str]()
     limit = query["tail"] if isinstance(query["tail"], int) else MAX_LINES + 1
 
     def read() -> None:
-        nonlocal count
         for line in _lines(stream, has_terminal):
-            if wanted_text in line["text"].lower():
+            if wanted_text in without_colours(line["text"].encode()).decode().lower():
                 with lock:
-                    count += 1
+                    counts[line["task"]] += 1
                     lines.append(line)
 
     reading = asyncio.create_task(asyncio.to_thread(read))
@@ -82,8 +84,10 @@ async def follow_log(client: Client, choice: LogChoice, send: Send) -> None:
             with lock:
                 batch = list(lines)
                 lines.clear()
+                # the tail is that of each task
+                is_part = counts.total() > MAX_LINES or max(counts.values(), default=0) >= limit
             if batch:
-                await send({"lines": batch, "isPart": count >= limit})
+                await send({"lines": batch, "isPart": is_part})
             if has_ended:
                 reading.result()
                 return

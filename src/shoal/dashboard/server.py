@@ -20,7 +20,7 @@ from aiohttp import web
 from shoal.client.connection import Client, RemoteError
 from shoal.core.effects.keys import ACCEPT_FLAG, ONLY_THESE
 from shoal.dashboard.actions import ACTIONS, COMMAND_SECONDS, LAB_ACTIONS, Action, fill
-from shoal.dashboard.details import service_details, service_tasks, volume_snapshots
+from shoal.dashboard.details import service_details, service_tasks, stack_state, volume_snapshots
 from shoal.dashboard.log_stream import LogChoice, last_lines
 from shoal.dashboard.security import SECURITY_HEADERS, cookie_name, is_same, refusal
 from shoal.dashboard.swarm_feed import SwarmFeed
@@ -48,6 +48,7 @@ PASSED_ON: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "deployments": ("/shoal/stacks/{name}/deployments", ()),
     "backups": ("/shoal/backups", ()),
     "links": ("/shoal/nodes/links", ("node",)),
+    "top": ("/shoal/top", ("stack",)),
     "usage": ("/shoal/nodes/usage", ("node", "past", "hours")),
 }
 # each open log, and each request that waits for a node, takes one
@@ -229,14 +230,18 @@ class Dashboard:
         return web.json_response(await self._dry_run(action, words) | {"basis": basis})
 
     async def _basis(self, values: Mapping[str, str]) -> str:
-        """Return a digest of the service that a question is about, if any. Raises ShoalError.
+        """Return a digest of the service or the stack that a question is about, if any. Raises ShoalError.
 
         The dry run's text can't stand for it: a rollback and its reverse may read the same.
         """
-        if "service" not in values:
+        if "service" in values:
+            found = await self.feed.ask(lambda client: client.get(f"/services/{quote(values['service'], safe='')}"))
+            state = [found["ID"], found["Spec"]]
+        elif "stack" in values:
+            state = await self.feed.ask(lambda client: stack_state(client, values["stack"]))
+        else:
             return ""
-        found = await self.feed.ask(lambda client: client.get(f"/services/{quote(values['service'], safe='')}"))
-        return hashlib.sha256(json.dumps([found["ID"], found["Spec"]], sort_keys=True).encode()).hexdigest()
+        return hashlib.sha256(json.dumps(state, sort_keys=True).encode()).hexdigest()
 
     async def _dry_run(self, action: Action, words: Sequence[str]) -> Json:
         """Return what a command says that it would do. With the flag, it warns of each loss instead of refusing."""
@@ -251,7 +256,8 @@ class Dashboard:
         action, values, words = await self._read_action(request)
         program = action.program
         if values.get("basis") and values["basis"] != await self._basis(values):
-            raise Conflict(f"{values['service']} has changed since the question, so nothing was run: ask again")
+            name = values.get("service") or values.get("stack")
+            raise Conflict(f"{name} has changed since the question, so nothing was run: ask again")
         # the command refuses any other losses than those that the page has shown
         if action.needs_consent and (keys := values.get("accepted", "").split()):
             program, words = "shoal", [*words, *(f"{ACCEPT_FLAG}={key}" for key in keys)]

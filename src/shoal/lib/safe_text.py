@@ -33,3 +33,8 @@ def without_passwords(text: str) -> str:
 def url_without_password(url: str) -> str:
     """Hide user and password of a URL that may be malformed: without a scheme, or with `/` and `@` in the password."""
     return re.sub(r"^(\w+://)?.*@", rf"\1{_HIDDEN}", url, flags=re.DOTALL)
+
+
+def without_colours(output: bytes) -> bytes:
+    """Return what a terminal shows of a program's output that has colours."""
+    return re.sub(rb"\x1b\[[0-9;]*m", b"", output) if b"\x1b" in output else output

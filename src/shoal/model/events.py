@@ -25,6 +25,7 @@ class Event(Struct):
 # The kind of the history's entries about incidents. Their action is a severity, and their time the incident's start.
 INCIDENT = "incident"
 TASK_FAILED, BACKED_UP, RAN = "task-failed", "backed-up", "ran"
+DEPLOYED, DEPLOYMENT_ENDED = "deployed", "deployment-ended"
 
 
 class Successes(Struct):

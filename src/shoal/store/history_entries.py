@@ -7,6 +7,7 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
+from shoal.core.deployments.outcome import outcome_of
 from shoal.core.history.absences import incident_of_absence
 from shoal.core.history.records import ABSENCES, INCIDENTS, REQUEST_INCIDENTS
 from shoal.core.orchestrate.comparison import is_same_release, is_same_spec
@@ -20,7 +21,8 @@ from shoal.core.status.silences import SILENCES
 from shoal.lib.units import moment_text
 from shoal.model.backups import BACKUPS
 from shoal.model.base import Struct, replace
-from shoal.model.events import BACKED_UP, INCIDENT, RAN, TASK_FAILED
+from shoal.model.deployments import DEPLOYMENT_HEADS
+from shoal.model.events import BACKED_UP, DEPLOYED, DEPLOYMENT_ENDED, INCIDENT, RAN, TASK_FAILED
 from shoal.model.objects import Cluster, Config, Node, Record, Revision, Secret, Service, Task, node_name, revision_id
 from shoal.model.records import RecordKind
 from shoal.model.states import NodeState, Promotion, TaskState, UpdateState
@@ -182,6 +184,18 @@ def _of_move(_key: str, change: Change, view: View) -> Iterator[Happening]:
         yield Happening("volume", volume, action, about | {"name": volume}, needs_author=not move.has_ended)
 
 
+def _of_deployment(_key: str, change: Change, _view: View) -> Iterator[Happening]:
+    before, head = _decoded(DEPLOYMENT_HEADS, change.old), _decoded(DEPLOYMENT_HEADS, change.new)
+    if head is None:
+        return
+    about = {"name": head.stack, "stack": head.stack, "number": str(head.number)}
+    if before is None or before.at_ns != head.at_ns:
+        release = {"commit": head.commit, "subject": head.commit_subject, "restored": str(head.restored_number or "")}
+        yield Happening("stack", head.stack, DEPLOYED, about | release)
+    elif before.state.phase != head.state.phase and (outcome := outcome_of(head.state)) != "running":
+        yield Happening("stack", head.stack, DEPLOYMENT_ENDED, about | {"outcome": outcome})
+
+
 def _of_backup(key: str, change: Change, view: View) -> Iterator[Happening]:
     earlier, state = _decoded(BACKUPS, change.old), _decoded(BACKUPS, change.new)
     if state is not None and earlier is not None and state.results > earlier.results:
@@ -240,6 +254,7 @@ _RECORDS: dict[str, Callable[[str, Change, View], Iterable[Happening]]] = {
     INCIDENTS.topic: _of_incident,
     REQUEST_INCIDENTS.topic: _of_incident,
     ABSENCES.topic: _of_absences,
+    DEPLOYMENT_HEADS.topic: _of_deployment,
 }
 
 

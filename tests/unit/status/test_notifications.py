@@ -128,17 +128,31 @@ HOSTILE = Notification(
 def test_slack_gets_no_markup_and_no_mentions() -> None:
     document = json.loads(render("slack", HOSTILE, "swarm").body)
     assert document["mrkdwn"] is False
-    assert document["text"].startswith("Shoal: crashes raised\n&lt;!channel&gt; *a* &amp; @\u200bhere\\r\\nX-Evil")
+    assert document["text"].startswith("&lt;!channel&gt; *a* &amp; @\u200bhere\\r\\nX-Evil")
 
 
 def test_ntfy_gets_texts_in_a_body_that_stays_a_message() -> None:
     request = render("ntfy", HOSTILE, "swarm")
-    assert (request.headers["Title"], request.headers["Priority"]) == ("Shoal: crashes raised", "high")
+    assert (request.headers["Title"], request.headers["Priority"]) == ("<!channel> *a* & @here\\r\\nX-Evil", "high")
     assert all(value.isascii() and value.isprintable() for value in request.headers.values())
     assert len(request.body) <= 4096
     assert request.body.endswith(b"\nsee `logs`")
     assert b"secret" not in request.body
     assert render("ntfy", replace(HOSTILE, state=TEST, remedy=""), "swarm").headers["Title"] == "Shoal: test"
+
+
+@pytest.mark.parametrize(
+    ("text", "title"),
+    [
+        ("shop.example.com is down. node h2 is down: no heartbeat", "shop.example.com is down"),
+        ("node h2 is down: no heartbeat. db.1 waits", "node h2 is down"),
+        ("service web: it crashes; see its log", "service web: it crashes"),
+        ("café is down", "=?UTF-8?B?Y2Fmw6kgaXMgZG93bg==?="),
+        ("=?UTF-8?Q?a?=", "=?UTF-8?B?PT9VVEYtOD9RP2E/PQ==?="),
+    ],
+)
+def test_the_title_says_what_has_happened(text: str, title: str) -> None:
+    assert render("ntfy", replace(HOSTILE, text=text), "swarm").headers["Title"] == title
 
 
 def test_json_has_fields_for_programs() -> None:

@@ -72,7 +72,12 @@ async def targets(request: web.Request) -> web.Response:
     work, name = await data_work(request), volume_name(request)
     view, now_ns = work.store.view, work.clock.now_ns()
     moves = {node_name(each, each.id): volumes.move_targets(view, name, each, now_ns) for each in holders(view, name)}
-    return json_response({"Move": moves, "Restore": volumes.restore_targets(view, name, now_ns)})
+    stuck = (each for each in holders(view, name) if not moves[node_name(each, each.id)])
+    reasons = {node_name(each, each.id): volumes.move_obstacle(view, name, each, now_ns) for each in stuck}
+    obstacles = {node: reason for node, reason in reasons.items() if reason}
+    return json_response(
+        {"Move": moves, "MoveObstacles": obstacles, "Restore": volumes.restore_targets(view, name, now_ns)}
+    )
 
 
 ROUTES = (

@@ -34,6 +34,7 @@ def head_view(deployment: DeploymentHead) -> Json:
     return {
         "Number": deployment.number,
         "CreatedAt": time_text(deployment.at_ns),
+        "EndedAt": None if state.phase in RUNNING else time_text(state.phase_since_ns),
         "Author": deployment.author,
         "Note": deployment.note,
         "Outcome": outcome_of(state),

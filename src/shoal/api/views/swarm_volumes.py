@@ -61,6 +61,7 @@ def move_view(view: View, move: Move, progress: Progress | None) -> Json:
         "Snapshots": move.snapshots,
         "Imported": move.is_import,
         "FailedOver": bool(move.lost_from_ns),
+        "CopyOf": move.stack_copy.source_stack if move.stack_copy else "",
         "StartedAt": _time(move.started_at_ns),
         "Cancelled": move.is_cancelled,
         "Phase": str(move.phase),

@@ -45,7 +45,7 @@ def roll_back_stack(given: Json, stack: str) -> None:
 
     plan = request(dryRun=True)
     consent = Consent(given, stack, is_dry_run=bool(given["dry_run"]))
-    click.echo(_opening_line(stack, plan, is_dry_run=bool(given["dry_run"])))
+    click.echo(_opening_line(stack, plan, given["to"], is_dry_run=bool(given["dry_run"])))
     if consent.asks and (spared := _ask_what_to_leave_out(consent, plan)):
         left_out += spared
         plan = request(dryRun=True)
@@ -67,9 +67,9 @@ def roll_back_stack(given: Json, stack: str) -> None:
         raise SystemExit(1)
 
 
-def _opening_line(stack: str, plan: Json, *, is_dry_run: bool) -> str:
-    opening = f"{'Would roll' if is_dry_run else 'Rolling'} back {stack} to deployment {plan['Release']}"
-    details = []
+def _opening_line(stack: str, plan: Json, number: int | None, *, is_dry_run: bool) -> str:
+    opening = f"{'Would roll' if is_dry_run else 'Rolling'} back {stack} to deployment {number or plan['Release']}"
+    details = [f"the release of deployment {plan['Release']}"] if number and number != plan["Release"] else []
     if plan.get("Commit"):
         details.append(f'commit {plan["Commit"][:7]} "{ellipsis(plan.get("CommitSubject", ""), SUBJECT_CHARACTERS)}"')
     if plan.get("AgeSeconds") is not None:

@@ -13,7 +13,7 @@ from shoal.client.connection import Client
 from shoal.compose.wording import changes, unwritten_changes, with_network_names
 from shoal.errors import InvalidArgument
 from shoal.language.texts import counted
-from shoal.lib.json_types import Json
+from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.stacks.effects import Effect
 from shoal.model.status.finding import listed
 
@@ -34,9 +34,18 @@ def print_forecast(client: Client, forecast: Json) -> None:
     """The values of variables are hidden."""
     networks = {each["Id"]: each["Name"] for each in client.get("/networks")}
     before, after = (with_network_names(forecast[key], networks) for key in ("Before", "After"))
-    print_lines([*changes(before, after, hides_values=True), *unwritten_changes(before, after)])
+    # a run by hand changes only the replicas, and not for good
+    print_lines(
+        []
+        if forecast.get("IsRun") and _only_runs(before, after)
+        else [*changes(before, after, hides_values=True), *unwritten_changes(before, after)]
+    )
     print_lines(list(_task_lines(forecast)) or ["No task would be affected."])
     print_effects(msgspec.convert(forecast.get("Effects", ()), list[Effect]))
+
+
+def _only_runs(before: ReadOnlyJson, after: ReadOnlyJson) -> bool:
+    return not changes(before, {**after, "Mode": before["Mode"]}, hides_values=True)
 
 
 def _task_lines(forecast: Json) -> Iterator[str]:

@@ -13,6 +13,7 @@ from shoal.core.data.volumes.shared.lost_writers import obstacle_to_removal
 from shoal.core.services.defaults import is_replicated
 from shoal.core.status.host_failures import reasons_to_stop
 from shoal.core.tasks.data_texts import source_text
+from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import InvalidArgument
 from shoal.language.texts import counted
@@ -22,6 +23,8 @@ from shoal.model.status.finding import listed
 
 
 def drain_lines(view: SwarmView, node: Node, now_ns: int) -> list[str]:
+    if is_down(node):
+        return [f"Would start no task on {node_name(node, node.id)} when it is back. Its data can't move until then."]
     drained = with_availability(node, Availability.DRAIN)
     stays_down, homes = reasons_to_stop(view, node, now_ns), Homes(view)
     lines, stopped = [], []

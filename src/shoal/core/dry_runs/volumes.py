@@ -12,6 +12,7 @@ from shoal.core.data.volumes.moves.groups import group_of
 from shoal.core.data.volumes.moves.obstacles import placement_obstacle
 from shoal.core.data.volumes.moves.requests import new_move
 from shoal.core.services.data_sources import is_folder
+from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.errors import Conflict, ShoalError
 from shoal.language.texts import size_text, utc_text
@@ -60,6 +61,17 @@ def backup_lines(view: SwarmView, subject: Subject, now_ns: int) -> Iterator[str
 
 def move_targets(view: SwarmView, volume: str, source: Node, now_ns: int) -> list[str]:
     return _accepted(view, lambda node: new_move(view, "", volume, source, node, now_ns))
+
+
+def move_obstacle(view: SwarmView, volume: str, source: Node, now_ns: int) -> str:
+    """Return why the first of the other nodes can't take a volume; nothing if there is none, or it can."""
+    others = [node for node in view.nodes() if node.id != source.id]
+    try:
+        if others:
+            new_move(view, "", volume, source, min(others, key=is_down), now_ns)
+    except ShoalError as error:
+        return error.message.removeprefix(f"cannot move volume {volume}: ")
+    return ""
 
 
 def restore_targets(view: SwarmView, volume: str, now_ns: int) -> list[str]:

@@ -6,9 +6,10 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from shoal.core.history.absences import TEXTS
+from shoal.core.history.deployments import with_deployments_as_one
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
-from shoal.model.events import BACKED_UP, INCIDENT, TASK_FAILED, Event, Successes
+from shoal.model.events import BACKED_UP, DEPLOYED, INCIDENT, TASK_FAILED, Event, Successes
 from shoal.model.status.finding import FAILURE, RISK
 from shoal.model.status.kinds import BACKUP
 
@@ -16,6 +17,7 @@ from shoal.model.status.kinds import BACKUP
 TOGETHER_NS = 30 * SECOND_NS
 # The others are left out: they are routine, or an incident says the same.
 _SENTENCES = {
+    DEPLOYED: "{deployment}",
     "created": "created with {image}",
     "released": "released as revision {revision}",
     "changed": "changed",
@@ -78,7 +80,7 @@ def timeline(entries: Iterable[Event], since_ns: int) -> list[Line]:
     """Return what has happened since a time, oldest first. A failure that began earlier counts if it lasted so long."""
     lines = (
         _incident(each) if each.kind == INCIDENT else _change(each)
-        for each in entries
+        for each in with_deployments_as_one(entries)
         if each.kind == INCIDENT or each.action in _SENTENCES
     )
     return _with_nodes_together(
@@ -150,6 +152,8 @@ def _change(entry: Event) -> Line:
     about = defaultdict(str, entry.attributes, kind="settings" if entry.kind == "cluster" else entry.kind)
     sentence = "{count} tasks failed, the first on {node}" if about["count"] else _SENTENCES[entry.action]
     text = _BY_ORIGIN.get(about["origin"], {}).get(entry.action, sentence).format_map(about)
+    if entry.action == "released" and about["fields"] == "ForceUpdate":
+        text, about["fields"] = "restarted", ""
     about["fields"] = ", ".join(dict.fromkeys(_FIELD_WORDS.get(each, each) for each in about["fields"].split(", ")))
     if by := entry.author or entry.actor:
         text += f" by {by}"

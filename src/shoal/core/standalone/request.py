@@ -13,7 +13,7 @@ from typing import Any
 
 from shoal.core.containers.hosts import HOST_GATEWAY
 from shoal.core.containers.names import SWARM_LABELS, check_hostname
-from shoal.core.containers.validate import check_health
+from shoal.core.containers.validate import check_health, check_process_texts
 from shoal.core.networks.endpoint_options import ignored_options, refuse_same_interfaces
 from shoal.core.standalone.request_isolation import disk_limits, with_isolation
 from shoal.core.standalone.request_limits import more_limits
@@ -346,6 +346,7 @@ def _check_plainly(request: ContainerRequest) -> None:
         raise InvalidArgument("can't create 'AutoRemove' container with restart policy (--rm, --restart)")
     if request.healthcheck is not None:
         check_health(request.healthcheck, "", "Healthcheck")
+    check_process_texts(request.env or (), ())
     if request.stop_timeout is not None and request.stop_timeout < -1:
         raise InvalidArgument("--stop-timeout: use a number of seconds, or -1 to wait forever")
 

@@ -7,12 +7,14 @@ from enum import StrEnum
 
 from shoal.core.deployments import history
 from shoal.core.deployments.phases import RUNNING
+from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.view import SwarmView
 from shoal.model.base import Struct
 from shoal.model.findings.cause import CAUSES
 from shoal.model.objects import Service
+from shoal.model.specs import ServiceSpec
 from shoal.model.status.finding import FAILURE, UNKNOWN, Finding
 
 
@@ -62,7 +64,14 @@ def application(view: SwarmView, stack: str, members: Collection[str], findings:
 def _is_changed_by_hand(service: Service) -> bool:
     """Starting a scheduled job by hand only scales it."""
     mark = service.manual_change
-    return mark is not None and bool(mark.release_at_ns or not has_scheduled_runs(service.spec))
+    if mark is None or (mark.deployed_spec is not None and _is_alike(mark.deployed_spec, service.spec)):
+        return False
+    return bool(mark.release_at_ns or not has_scheduled_runs(service.spec))
+
+
+def _is_alike(deployed: ServiceSpec, spec: ServiceSpec) -> bool:
+    """Whether a change by hand has been rolled back."""
+    return is_same_but_restarted(deployed, spec) and (deployed.mode, deployed.labels) == (spec.mode, spec.labels)
 
 
 def _removed(view: SwarmView, stack: str, absent: set[str]) -> tuple[str, ...]:

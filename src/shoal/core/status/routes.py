@@ -107,7 +107,7 @@ def _of_service(
         problem = closed[refusing[0].id]
         has_listened = any(task.status.listening_ports and task.id not in never_listening for task in refusing)
         others = refusing[0].status.listening_ports if refusing[0].id in never_listening else None
-        yield causes.CLOSED_PORT.about(
+        finding = causes.CLOSED_PORT.about(
             service,
             problem.since_ns,
             route=route,
@@ -120,6 +120,7 @@ def _of_service(
             # without a health check, a first task counts as running while its server is still starting
             patience_ns=0 if has_listened else waits.planned_ns,
         )
+        yield replace(finding, visitors=causes.NO_ANSWER) if addresses and refusing == running else finding
     elif addresses and not is_answered and not is_asleep(service):
         is_off = is_replicated(service.spec) and not wanted_replicas(service)
         patience_ns = waits.planned_ns if not is_off or is_maintained(view) else 0

@@ -4,8 +4,9 @@ import { actionForm, copyable } from "./commands.js";
 import { make } from "./elements.js";
 import { failedTasks, failure } from "./failures.js";
 import { plainText } from "./logs.js";
+import { isUnderWay, loadMoves } from "./operations.js";
 import { address, loaded, moment, note, withCode } from "./parts.js";
-import { idOf, loadAlerts, staleness, swarm } from "./swarm.js";
+import { hasRole, idOf, loadAlerts, staleness, swarm } from "./swarm.js";
 import { text, word } from "./texts.js";
 
 // each of these asks a node for a log
@@ -27,7 +28,23 @@ function located(alert) {
   return { ...alert, name, service, node, volume: alert.Kind === "move" ? name : volume };
 }
 
-export const allAlerts = () => (loadAlerts().data?.Alerts ?? []).map(located);
+// A restore or a move stops its services on purpose, and its own card shows that.
+function isExpected({ Kind, Since, Services = [] }) {
+  if (!["replicas", "route"].includes(Kind) || !hasRole("admin")) return false;
+  const stops = (move) => (isUnderWay(move) || (move.Starting && !move.StartError)) && Date.parse(Since) >= Date.parse(move.StartedAt)
+    && Services.some((name) => swarm.services[idOf("services", name)]?.volumes.some((volume) => move.Volumes.includes(volume)));
+  return (loadMoves().data ?? []).some(stops);
+}
+
+export const allAlerts = () => (loadAlerts().data?.Alerts ?? []).filter((alert) => !isExpected(alert)).map(located);
+
+// The remedy of a release that was rolled back.
+function acceptance({ Text, Command }) {
+  const [, command, name] = Command.match(/^shoal (service update|(?:stack )?rollback) ([\w.-]+)$/) ?? [];
+  if (!name || !Text.includes("accept the earlier release")) return null;
+  return command === "service update" ? actionForm("accept-release", text("acceptRelease"), { service: name })
+    : actionForm("accept-deployment", text("acceptRelease"), { stack: name });
+}
 
 // Leaves out the alerts that another one sums up. Those that visitors notice come first.
 export function causesAmong(alerts) {
@@ -56,6 +73,7 @@ function entry(alert, showsCause) {
     make("p", {}, withCode(alert.Text)), alert.Summary?.Effects.length > 0 && make("ul", { class: "effects" }, alert.Summary.Effects.map((each) => make("li", {}, each))),
     cause ? failure(cause) : alert.Log?.length > 0 && make("pre", { tabindex: 0 }, plainText(alert.Log.join("\n"))),
     make("div", { class: "remedy" }, make("b", {}, text("nextStep")), remedy(alert)),
+    alert.Steps?.map(acceptance),
     alert.Steps?.some((step) => step.Command.startsWith("shoal finding accept ")) && actionForm("accept", text("accept"), { kind: alert.Kind, subject: alert.Subject }));
 }
 

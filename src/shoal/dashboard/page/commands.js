@@ -1,6 +1,7 @@
 // Actions: each shows the command that it runs. One that may stop a task first shows that command's dry run, and asks.
 
 import { draw, make } from "./elements.js";
+import { withLocalTimes } from "./formats.js";
 import { fetchJson, outdateAll } from "./loading.js";
 import { note, withCode } from "./parts.js";
 import { hasRole, swarm } from "./swarm.js";
@@ -8,9 +9,12 @@ import { text } from "./texts.js";
 
 const OUTCOMES_SHOWN = 3;
 const SUCCESS_SHOWN_MS = 20000;
+const PROGRESS_AWAITED_MS = 5000;
 
 let outcomes = [];
 let questions = 0;
+// until when the page looks for the progress of what somebody has started
+let awaitsProgressUntil = 0;
 
 function quote(word) {
   return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'"'"'`)}'`;
@@ -50,7 +54,7 @@ async function ask(action, label, values) {
   fetchJson(`/plans/${action}`, values).catch((error) => ({ lines: [error.message], losses: [], failed: true })).then((plan) => {
     const { losses, keys = [], basis = "" } = plan;
     seen = { accepted: keys.join(" "), basis };
-    const item = (line) => make("li", { class: losses.includes(line) ? "refusal" : null }, withCode(line.replace(" -> ", " → ")));
+    const item = (line) => make("li", { class: losses.includes(line) ? "refusal" : null }, withCode(withLocalTimes(line).replace(" -> ", " → ")));
     // the command itself has the last word
     show([plan.failed && make("p", { class: "refusal" }, text("planRefused")), make("ul", { class: "effects" }, plan.lines.map(item))], true);
   });
@@ -74,7 +78,20 @@ function dismiss(outcome) {
   drawOutcomes();
 }
 
+// After a page is drawn. The button that had the focus goes when its work begins, and the progress may be out of sight.
+export function showProgress() {
+  const progress = performance.now() < awaitsProgressUntil && document.querySelector(".operations h2");
+  if (!progress) return;
+  awaitsProgressUntil = 0;
+  progress.tabIndex = -1;
+  progress.focus({ preventScroll: true });
+  progress.scrollIntoView({ block: "center" });
+}
+
 async function run(action, label, values) {
+  // a double click
+  const isRepeated = (each) => each.command === commandText(action, values) && each.state === "running";
+  if (outcomes.some(isRepeated) || document.getElementById("question").open) return;
   const seen = swarm.actions[action].asks ? await ask(action, label, values) : {};
   if (seen === null) return;
   const outcome = { key: performance.now(), command: commandText(action, values), state: "running" };
@@ -85,6 +102,7 @@ async function run(action, label, values) {
   Object.assign(outcome, { output: done.output, state: done.failed ? "failed" : swarm.actions[action].onlyStarts ? "started" : "done" });
   // a failure is shown even if others have taken its place
   if (done.failed && !outcomes.includes(outcome)) outcomes.push(outcome);
+  if (!done.failed && /^(restore|move)/.test(action)) awaitsProgressUntil = performance.now() + PROGRESS_AWAITED_MS;
   if (!done.failed) setTimeout(dismiss, SUCCESS_SHOWN_MS, outcome);
   drawOutcomes();
   outdateAll();

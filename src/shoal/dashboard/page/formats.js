@@ -46,3 +46,8 @@ export function hue(name) {
   for (const letter of name) hash = (hash * 31 + letter.codePointAt(0)) >>> 0;
   return 130 + (Math.imul(hash, 2654435761) >>> 8) % 150;
 }
+
+// The swarm writes the times in its sentences in UTC.
+export function withLocalTimes(sentence) {
+  return sentence.replace(/(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d)(?: \+0000)? UTC/g, (_, day, clock) => dateTime(new Date(`${day}T${clock}Z`)));
+}

@@ -1,6 +1,7 @@
 // Draws the page that the address names, such as `#service/ID`, and keeps it up to date.
 
 import { allAlerts, causesAmong } from "./attention.js";
+import { showProgress } from "./commands.js";
 import { draw, make } from "./elements.js";
 import { keptTasks } from "./failures.js";
 import { clearFilter } from "./filter.js";
@@ -10,11 +11,12 @@ import { forgetUnasked, isIncomplete } from "./loading.js";
 import { logsPage, settleLog } from "./logs.js";
 import { nodePage, nodesPage } from "./nodes.js";
 import { overviewPage } from "./overview.js";
-import { heading, note } from "./parts.js";
+import { heading, note, withCode } from "./parts.js";
 import { routesPage } from "./routes.js";
 import { hideValues, servicePage } from "./service.js";
 import { servicesPage } from "./services.js";
 import { stackPage, stacksPage } from "./stacks.js";
+import { isSignedOut } from "./stream.js";
 import { followSwarm, hasRole, staleness, swarm } from "./swarm.js";
 import { text, translatePage } from "./texts.js";
 import { historyPage } from "./timeline.js";
@@ -69,7 +71,8 @@ function drawFrame({ tab }) {
   const stale = staleness();
   problem.hidden = !stale;
   draw(problem, stale && [stale.since > 0 && `${text("staleSince", { time: dateTime(new Date(stale.since)) })} `,
-    stale.error ? text("gone") + stale.error : text("noLeader", { host: swarm.host })]);
+    isSignedOut() ? withCode(text("signedOut")) : stale.error ? text("gone") + stale.error : text("noLeader", { host: swarm.host })]);
+  if (stale) problem.style.top = `${document.querySelector("body > header").offsetHeight}px`;
   document.title = count ? `(${count}) Shoal` : "Shoal";
 }
 
@@ -80,6 +83,7 @@ function drawPage() {
   forgetUnasked();
   main.setAttribute("aria-busy", !swarm.isLoaded || isIncomplete());
   settleLog();
+  showProgress();
   if (left !== null) {
     scrollTo(0, 0);
     const opener = [...main.querySelectorAll("a[data-kind]")].find((each) => each.hash === left);

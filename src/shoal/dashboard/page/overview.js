@@ -5,8 +5,9 @@ import { copyable } from "./commands.js";
 import { make } from "./elements.js";
 import { filterField, matches } from "./filter.js";
 import { byName, hue } from "./formats.js";
-import { address, mainLink, note, section } from "./parts.js";
+import { address, link, mainLink, note, section } from "./parts.js";
 import { serviceTable } from "./services.js";
+import { copyToFailOver, failoverForm } from "./standby.js";
 import { hasEnded, hasFailed, isAboutData, nodeBadge, roleText, taskState } from "./states.js";
 import { swarm, tasksOf } from "./swarm.js";
 import { text, word } from "./texts.js";
@@ -33,12 +34,20 @@ function taskElement(task, isNamed) {
   }, isNamed && task.name);
 }
 
+// A task's own message only says how to go on without its data.
+function waitingReason(message) {
+  const [, reason, name] = message.match(/^(waits for node \S+, which has its (?:volume|directory) (.+?) but [^;]*)/) ?? [];
+  if (!name) return note(message);
+  const copy = copyToFailOver(name);
+  return make("div", {}, note(reason), copy ? failoverForm(copy) : link("volume", name, text("moveOrRestore", { name })));
+}
+
 function nodeElement(id, tasks, isNamed) {
   const node = swarm.nodes[id];
   const squares = make("div", { class: "tasks" }, tasks.map((task) => taskElement(task, isNamed)));
   if (!node) {
     const reasons = [...new Set(tasks.map((task) => task.message).filter(Boolean))];
-    return make("li", { class: "node waiting", id: "node-" }, make("h3", {}, text("notPlaced")), squares, reasons.slice(0, 3).map((reason) => note(reason)));
+    return make("li", { class: "node waiting", id: "node-" }, make("h3", {}, text("notPlaced")), squares, reasons.slice(0, 3).map(waitingReason));
   }
   return make("li", { class: `node ${node.state} ${node.availability}`, id: `node-${id}` },
     make("header", {}, make("h3", {}, mainLink("node", id, node.name)), make("span", { class: "note" }, roleText(node)), nodeBadge(id)), squares,
@@ -56,7 +65,7 @@ function nodeList() {
     if ((id === WAITING && !tasks.length) || !matches([swarm.nodes[id]?.name ?? "", ...tasks.map((task) => task.name)])) return null;
     // of thousands of tasks, only those on nodes where something has changed are drawn again
     const made = [isNamed, swarm.nodes[id], ...tasks.flatMap((task) => [swarm.tasks[task.id], task.name])];
-    const isSame = before[id]?.made.length === made.length && made.every((part, index) => part === before[id].made[index]);
+    const isSame = id !== WAITING && before[id]?.made.length === made.length && made.every((part, index) => part === before[id].made[index]);
     drawn[id] = isSame ? before[id] : { made, element: nodeElement(id, tasks.sort((one, other) => byName(one.name, other.name)), isNamed) };
     return drawn[id].element;
   }));

@@ -23,6 +23,8 @@ const FAILURES_SHOWN = 10;
 // each of these asks a node for a log
 const FAILURES_WITH_LINES = 3;
 const ENTRIES_SHOWN = 30;
+// for a host's fault to be noticed, and for its tasks to be reported afterwards
+const HOST_FAULT_MS = 60000;
 // a setting goes to the first part that it fits
 const PARTS = {
   payloads: /^(secrets|configs)$/, variables: /^environment\./, limits: /^(deploy\.resources|ulimits)\./, health: /^healthcheck\./, others: /./,
@@ -100,9 +102,17 @@ function settings(id, details) {
   ];
 }
 
+// After a power cut, a host's tasks count as failed, and so may those that need them.
+function isDueToHost(failure) {
+  const at = Date.parse(failure.Time);
+  const spans = ({ Time, Attributes: { finding, end } }) => ["host-crash", "node"].includes(finding)
+    && Date.parse(Time) - HOST_FAULT_MS <= at && at <= Date.parse(end ?? Time) + HOST_FAULT_MS;
+  return loadHistory().data.some(spans);
+}
+
 function revisions(id, details) {
   const service = swarm.services[id];
-  const failures = (loadHistory().data ?? []).filter((entry) => entry.ID === id && entry.Action === "task-failed");
+  const failures = (loadHistory().data ?? []).filter((entry) => entry.ID === id && entry.Action === "task-failed" && !isDueToHost(entry));
   const mark = ({ revision }) => failures.some((entry) => Number(entry.Attributes.revision) === revision) && badge("warn", text("hadFailures"));
   return loaded(details, (found) => make("ol", { class: "revision-list" }, found.revisions.map((each) => make("li", { key: each.revision },
     make("header", {}, make("b", {}, text("revision", { n: each.revision })), moment(each.createdAt), mark(each),

@@ -34,7 +34,9 @@ export function serviceTable(ids) {
 
 export function servicesPage() {
   const all = Object.entries(swarm.services).sort(([, one], [, other]) => byName(one.name, other.name));
-  const shown = all.filter(([, each]) => matches([each.name, each.image, each.stack]));
+  const routes = loadRoutes().data ?? [];
+  const addressesOf = (id) => routes.filter((route) => route.ServiceID === id).map((route) => route.Address);
+  const shown = all.filter(([id, each]) => matches([each.name, each.image, each.stack, ...addressesOf(id)]));
   const stacks = [...new Set(shown.map(([, each]) => each.stack))].sort(byName);
   const idsOf = (stack) => shown.filter(([, each]) => each.stack === stack).map(([id]) => id);
   return [heading(text("services"), filterField()), !shown.length && note(text("noneFound")), stacks.map((stack) => make("div", { key: stack },

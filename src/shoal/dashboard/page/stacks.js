@@ -9,6 +9,7 @@ import { load } from "./loading.js";
 import { logAddress, logLines } from "./logs.js";
 import { operations } from "./operations.js";
 import { badge, facts, heading, link, loaded, mainLink, moment, note, section, table } from "./parts.js";
+import { loadTop, pathSection } from "./paths.js";
 import { serviceTable, tasksText } from "./services.js";
 import { standbySection } from "./standby.js";
 import { serviceBadge } from "./states.js";
@@ -85,13 +86,19 @@ export function stacksPage() {
 function deployments(stack) {
   const application = applicationOf(stack);
   const outcome = (each) => (each.WasLive && each.Number !== application?.Live ? "replaced" : each.Outcome);
-  const logOf = ({ Service, TaskID }) => idOf("services", Service) && hasRole("read")
-    && make("a", { href: logAddress(idOf("services", Service), keptTasks(idOf("services", Service)).some((task) => task.id === TaskID) ? TaskID : "") }, text("logOf", { name: Service }));
+  const logOf = ({ CreatedAt, EndedAt, Failure: { Service, TaskID } }) => {
+    const id = idOf("services", Service);
+    if (!id || !hasRole("read")) return null;
+    // once the task is forgotten, only the time tells its lines from those of later releases
+    const seconds = (time) => (time ? Math.floor(Date.parse(time) / 1000) : "");
+    const range = `?${new URLSearchParams({ time: "range", since: seconds(CreatedAt), until: seconds(EndedAt) })}`;
+    return make("a", { href: keptTasks(id).some((task) => task.id === TaskID) ? logAddress(id, TaskID) : logAddress(id) + range }, text("logOf", { name: Service }));
+  };
   const item = (each, index) => make("li", { key: each.Number },
     make("header", {}, make("b", {}, text("deployment", { n: each.Number })), outcomeBadge(outcome(each)), moment(each.CreatedAt),
       make("div", {}, each.WasLive && index > 0 && actionForm("return-to", text("returnTo"), { stack, deployment: String(each.Number) }))),
     make("p", {}, commit(each)), each.Effects?.length > 0 && changeList(each.Effects),
-    note([each.Author, each.Note, each.Reason].filter(Boolean).join(" · "), " ", each.Failure && logOf(each.Failure)));
+    note([each.Author, each.Note, each.Reason].filter(Boolean).join(" · "), " ", each.Failure && logOf(each)));
   // its specs take long to read
   const version = application?.Deployments.map((each) => each.Number + each.Phase).join();
   return loaded(load(`/data/deployments?name=${encodeURIComponent(stack)}`, 60, version),
@@ -108,8 +115,9 @@ export function jobSummary(id) {
       [text("runs"), Runs.length ? make("ol", {}, Runs.slice(0, RUNS_SHOWN).map(run)) : text("noneYet")]])));
 }
 
-function logs(ids) {
-  const shown = ids.includes(chosenLog) ? chosenLog : ids[0];
+function logs(stack, ids) {
+  const routed = loadTop(stack).data?.Services.find((each) => each.HasRoutes)?.Name;
+  const shown = [chosenLog, idOf("services", routed), ids.find((id) => swarm.services[id].ports.length > 0)].find((id) => ids.includes(id)) ?? ids[0];
   const choice = make("select", { "aria-label": text("service"), onchange: ({ target }) => { chosenLog = target.value; } },
     ids.map((id) => make("option", { key: id, value: id, selected: id === shown }, nameOf(id))));
   return section("log", text("logs"), logLines(shown, keptTasks(shown)), choice);
@@ -125,8 +133,9 @@ export function stackPage(stack) {
   const dataRow = (each) => [each.Name + each.Node, hasRole("admin") ? link("volume", each.Name, each.Name) : each.Name, each.Node, backupAge([each])];
   return [heading(stack, health(stack)), alertsAbout((alert) => concerns(alert, stack)), make("div", { class: "card", key: "summary" }, summary(stack)),
     hasRole("admin") && [operations((move) => data.some((each) => move.Volumes.includes(each.Name))), standbySection((copy) => copy.Stack === stack)],
+    hasRole("read") && pathSection(stack),
     make("div", { class: "columns", key: "columns" },
-      make("div", {}, section("deployments", text("deployments"), deployments(stack)), hasRole("read") && logs([...servers, ...jobs])),
+      make("div", {}, section("deployments", text("deployments"), deployments(stack)), hasRole("read") && logs(stack, [...servers, ...jobs])),
       make("div", {},
         servers.length > 0 && section("listed", text("services"), table(headings("name", "state", "tasks"), servers.map(serviceRow))),
         jobs.length > 0 && section("jobs", text("jobs"), jobs.map(jobSummary)),

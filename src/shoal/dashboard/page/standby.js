@@ -1,8 +1,10 @@
 // Standby copies, with their ages.
 
+import { actionForm } from "./commands.js";
 import { age } from "./formats.js";
 import { load } from "./loading.js";
 import { badge, link, loaded, note, section, separated, table, withCode } from "./parts.js";
+import { hasRole, swarm } from "./swarm.js";
 import { text } from "./texts.js";
 
 const STANDBY_SECONDS = 2;
@@ -10,6 +12,13 @@ const STANDBY_SECONDS = 2;
 const loadStandby = () => load("/data/standby", STANDBY_SECONDS);
 
 export const standbyCopies = (isWanted) => (loadStandby().data?.Copies ?? []).filter(isWanted);
+
+// The copy from which a volume or folder can go on, if its node is down.
+export function copyToFailOver(name) {
+  return hasRole("admin") && standbyCopies((copy) => copy.Volumes.includes(name) && swarm.nodes[copy.NodeID]?.state === "down")[0];
+}
+
+export const failoverForm = (copy) => actionForm("failover", text("failoverFrom", { node: copy.Node }), { node: copy.Node });
 
 function row(copy) {
   // by the swarm's clock, which the browser's may differ from

@@ -1,7 +1,7 @@
 // How tasks, services and nodes are doing. Only what has failed gets the tone `bad`.
 
 import { byName } from "./formats.js";
-import { isUnderWay, loadMoves } from "./operations.js";
+import { isStuck, isUnderWay, loadMoves } from "./operations.js";
 import { badge } from "./parts.js";
 import { hasRole, loadAlerts, swarm, tasksOf } from "./swarm.js";
 import { text, word } from "./texts.js";
@@ -87,7 +87,10 @@ function sendsData(node) {
 export function nodeBadge(id) {
   const node = swarm.nodes[id];
   if (node.state !== "ready") return badge(node.state === "down" && node.availability !== "drain" ? "bad" : "quiet", word(node.state));
-  if (node.availability === "drain" && (presentTasks("node", id).length || sendsData(node))) return badge("busy", word("draining"));
+  if (node.availability === "drain" && (presentTasks("node", id).length || sendsData(node))) {
+    const moves = hasRole("admin") ? (loadMoves().data ?? []).filter((move) => move.Source === node.name) : [];
+    return isStuck(moves) ? badge("bad", word("drainStuck")) : badge("busy", word("draining"));
+  }
   return node.availability === "active" ? badge("good", word("ready")) : badge("quiet", word(node.availability));
 }
 

@@ -8,6 +8,7 @@ const listeners = [];
 // null: it has been closed
 let socket;
 let heardAt = Date.now();
+let isRefused = false;
 
 export function listen(listener) {
   listeners.push(listener);
@@ -23,10 +24,18 @@ export function lostSince() {
   return socket === null || Date.now() - heardAt > SILENT_MS ? heardAt : null;
 }
 
+// Whether another dashboard has the port now, which doesn't know this tab.
+export const isSignedOut = () => isRefused;
+
+// A WebSocket doesn't tell why it was closed.
+async function askWhy() {
+  isRefused = await fetch("/page/icon.svg", { cache: "no-store" }).then((response) => response.status === 401, () => false);
+}
+
 export function connect() {
   const opened = new WebSocket(`ws://${location.host}/data/stream`);
-  opened.onopen = () => { socket = opened; };
-  opened.onclose = () => { socket = null; setTimeout(connect, RETRY_MS); };
+  opened.onopen = () => { socket = opened; isRefused = false; };
+  opened.onclose = () => { socket = null; askWhy(); setTimeout(connect, RETRY_MS); };
   opened.onmessage = (event) => {
     heardAt = Date.now();
     const message = JSON.parse(event.data);

@@ -2,7 +2,7 @@
 
 import { make } from "./elements.js";
 import { filterField, matches } from "./filter.js";
-import { dateTime } from "./formats.js";
+import { dateTime, withLocalTimes } from "./formats.js";
 import { heading, link, loaded, moment, note, section, table } from "./parts.js";
 import { idOf, loadAudit, loadHistory, swarm } from "./swarm.js";
 import { hasText, text, word } from "./texts.js";
@@ -19,18 +19,20 @@ export function isAboutService(entry, name) {
 }
 
 function subject({ Type, ID, Attributes: { name } }) {
+  if (Type === "stack") return link("stack", ID, name);
   if (Type === "volume") return link("volume", ID, name);
   const id = Type === "node" ? swarm.nodes[ID] && ID : idOf("services", name);
   return id ? link(Type === "node" ? "node" : "service", id, name) : make("b", {}, name);
 }
 
 function sentence({ Action, Attributes: about }) {
-  const action = about.origin === "failover" ? `failover-${Action}` : Action;
+  const own = Action === "released" && about.fields === "ForceUpdate" ? "restarted" : Action;
+  const action = about.origin === "failover" ? `failover-${Action}` : own;
   const key = `did-${action}${about.count ? "-often" : ""}${about.end ? "-ended" : ""}`;
   const when = (time) => time && dateTime(new Date(time));
   const values = { ...about, to: ["availability", "role"].includes(Action) ? word(about.to) : about.to, last: when(about.last), end: when(about.end) };
   // a later version may know more actions
-  return hasText(key) ? text(key, values) : Action;
+  return hasText(key) ? withLocalTimes(text(key, values)) : Action;
 }
 
 function item(entry) {

@@ -8,7 +8,7 @@ import { bytes, dateTime } from "./formats.js";
 import { load } from "./loading.js";
 import { isUnderWay, loadMoves, operations } from "./operations.js";
 import { badge, facts, heading, link, loaded, mainLink, moment, note, section, separated, table, withCode } from "./parts.js";
-import { standbyCopies, standbySection } from "./standby.js";
+import { copyToFailOver, failoverForm, standbyCopies, standbySection } from "./standby.js";
 import { idOf, loadHistory, swarm } from "./swarm.js";
 import { text, word } from "./texts.js";
 import { timeline } from "./timeline.js";
@@ -18,9 +18,11 @@ const LIST_SHARE = 0.1;
 const LEAST_SECONDS = 3;
 const MOST_SECONDS = 60;
 const SNAPSHOTS_SHOWN = 50;
+const SNAPSHOTS_SECONDS = 300;
 const OF_DATA = ["backup", "backup-ended", "data", "move"];
 
 let listSeconds = LEAST_SECONDS;
+let snapshotsSeconds = SNAPSHOTS_SECONDS;
 
 const isMoving = (copy) => /^(moving|being restored)/.test(copy.Note);
 const lastChange = () => loadHistory().data?.find((entry) => entry.Type === "volume" || entry.Type === "backup" || entry.Action === "without-data")?.Time;
@@ -66,13 +68,14 @@ const COLUMNS = {
   name: (copy) => mainLink("volume", copy.Name, copy.Name), node: nodeLink, state: stateCell, size: sizeText, usedBy: serviceLinks, lastBackup: backupCell,
 };
 
-function copyTable(copies, columns) {
-  if (!copies.length) return note(text("noVolumes"));
+function copyTable(copies, columns, emptiness = "noVolumes") {
+  if (!copies.length) return note(text(emptiness));
   return table(columns.map((key) => text(key)), copies.map((copy) => [keyOf(copy), ...columns.map((key) => COLUMNS[key](copy))]));
 }
 
 export function volumesPage() {
-  const list = (all) => copyTable(all.filter((copy) => matches([copy.Name, copy.Node, ...copy.Services])), Object.keys(COLUMNS));
+  const list = (all) => copyTable(all.filter((copy) => matches([copy.Name, copy.Node, ...copy.Services])), Object.keys(COLUMNS),
+    all.length ? "noMatch" : "noVolumes");
   return [heading(text("volumes"), filterField()), alertsAbout((alert) => OF_DATA.includes(alert.Kind)), operations(() => true),
     make("section", { class: "card" }, loaded(loadVolumes(), list)), standbySection(() => true)];
 }
@@ -128,11 +131,16 @@ function volumeContent(name, copies) {
   const restoreNodes = (targets?.Restore ?? []).toSorted((one, other) => isHome(other) - isHome(one));
   const isReachable = current.some((copy) => swarm.nodes[copy.NodeID]?.state === "ready");
   // snapshots outlast their service, and those of a volume that is lost are needed most
-  const snapshots = load(`/data/snapshots?volume=${encodeURIComponent(name)}`, 300, lastChange());
+  const snapshots = load(`/data/snapshots?volume=${encodeURIComponent(name)}`, snapshotsSeconds, lastChange());
+  // somebody may be putting the repository back
+  snapshotsSeconds = snapshots.error || snapshots.data?.warning ? LEAST_SECONDS : SNAPSHOTS_SECONDS;
+  const newer = !isBusy && copyToFailOver(name);
   const isKnown = copies.length > 0 || snapshots.data?.snapshots.length > 0;
   if (!isKnown) return loaded(snapshots.error ? { data: [] } : snapshots, () => [note(text("noSuchVolume")), snapshots.error && note(snapshots.error.message)]);
   return [
-    actionBar(moveForms(name, targets), states.length > 0 && isReachable && !isBusy && actionForm("back-up", text("backUp"), { volume: name })),
+    actionBar(newer && failoverForm(newer), moveForms(name, targets), states.length > 0 && isReachable && !isBusy && actionForm("back-up", text("backUp"), { volume: name })),
+    newer ? note(text("newerCopy", { node: newer.Standby }))
+      : Object.entries(targets?.MoveObstacles ?? {}).map(([node, reason]) => note(withCode(text("cannotMove", { node, reason })))),
     alertsAbout((alert) => OF_DATA.includes(alert.Kind) && (alert.volume === name || users.includes(alert.name) || alert.Subject === name)),
     operations((move) => move.Volumes.includes(name)),
     section("copies", text("whereData"), copyTable(copies, ["node", "state", "size", "usedBy", "lastBackup"])),

@@ -5,15 +5,18 @@ Decoding a line costs far more than looking at its bytes. So a block is decoded 
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Callable, Iterable
 from json.encoder import encode_basestring
 
 from shoal.engine.keeper.lines import PIECE_BYTES
+from shoal.lib.safe_text import without_colours
 from shoal.model.containers.container import LogLine, LogSearch
 
 # output without any line end is searched in parts of this many pieces
 MAX_PIECES = 64
+_STORED_COLOUR = re.compile(rb"\\u001b\[[0-9;]*m")
 
 
 class Search:
@@ -31,7 +34,7 @@ class Search:
 
     def worth_decoding(self, block: bytes) -> bytes:
         """Return all of some stored lines, or only the last ones, which may come before a later match."""
-        if self._owed_lines or self._unfinished or self._stored_text in self._fold(block) or _has_long_line(block):
+        if self._owed_lines or self._unfinished or self._may_be_in(block) or _has_long_line(block):
             return block
         # the very last line also tells the reader how far in time it has got
         count = max(self._context_lines, 1)
@@ -43,7 +46,7 @@ class Search:
             line = [*self._unfinished.pop(piece.stream, ()), piece]
             if piece.partial and len(piece.data) >= PIECE_BYTES and len(line) < MAX_PIECES:
                 self._unfinished[piece.stream] = line
-            elif self._text in self._fold(b"".join(each.data for each in line)):
+            elif self._is_in(b"".join(each.data for each in line)):
                 selected += (each for earlier in (*self._before, line) for each in earlier)
                 self._before.clear()
                 self._owed_lines = self._context_lines
@@ -53,6 +56,15 @@ class Search:
             else:
                 self._before.append(line)
         return selected
+
+    def _may_be_in(self, block: bytes) -> bool:
+        if self._stored_text in self._fold(block):
+            return True
+        return b"\\u001b" in block and self._stored_text in self._fold(_STORED_COLOUR.sub(b"", block))
+
+    def _is_in(self, line: bytes) -> bool:
+        """People search for what they see, in which a word may have its own colour."""
+        return self._text in self._fold(line) or (b"\x1b" in line and self._text in self._fold(without_colours(line)))
 
 
 def _folding_for(search: LogSearch) -> Callable[[bytes], bytes]:

@@ -336,7 +336,9 @@ ENDED_BACKUPS = Cause("ended-backups", kinds.BACKUP_ENDED, "{what} {loss}",
     meaning="Data that still exists has lost its backups or their schedule: through a deployment, an update, a "
     "rollback or the removal of its service.",
     steps=(RemedyStep("set the labels shoal.backup.* again (for a stack, in its file), or confirm it with",
-                      "shoal finding accept backup-ended {name}"),),
+                      "shoal finding accept backup-ended {labelled}"),
+           RemedyStep("its service was removed: deploy that again, remove the data, or confirm it with",
+                      "shoal finding accept backup-ended {orphaned}")),
     over="{what} is backed up again, or was removed", may_pass=True)
 
 # -- services

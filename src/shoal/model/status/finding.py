@@ -86,6 +86,8 @@ class Finding(Struct):
     down_node_id: str = ""
     summary: Summary | None = None
     reason: str = ""
+    # what the visitors of its service notice, if that isn't what its cause says
+    visitors: str = ""
 
     @property
     def key(self) -> str:

@@ -58,11 +58,14 @@ def coverage_findings(view: SwarmView) -> Iterator[Finding]:
     for name, coverage in sorted(COVERAGES.all(view).items()):
         if coverage.current < coverage.best and _may_exist(view, name, coverage):
             what = "the swarm's state" if name == SWARM else f"{name} of service {coverage.service_name}"
+            has_service = name == SWARM or view.service_named(coverage.service_name) is not None
             yield causes.ENDED_BACKUPS.about(
                 _subject(name),
                 coverage.dropped_at_ns,
                 id=name,
                 what=what,
+                labelled=_subject(name) if has_service else "",
+                orphaned="" if has_service else _subject(name),
                 loss=_loss_text(coverage.current),
                 occurrence=coverage.dropped_at_ns,
                 services=() if name == SWARM else (coverage.service_name,),
@@ -72,6 +75,12 @@ def coverage_findings(view: SwarmView) -> Iterator[Finding]:
 def ended_backups(view: SwarmView, before: Service | None, after: Service) -> list[str]:
     """Return a warning for all data that has less protection after an update, or with a new service, than it had."""
     return _coverage_warnings(view, before, after) + retention_warnings(view, before, after)
+
+
+def backups_of_removed(view: SwarmView, after: SwarmView, removed: Collection[Service]) -> list[str]:
+    """Return the data whose backups end with these services, even if none has been made yet."""
+    own = _coverage_by(subject for service in removed for subject in subjects_of(view, service))
+    return sorted(own.keys() - _coverage_by(subjects(after)).keys()) if own else []
 
 
 def _coverage_warnings(view: SwarmView, before: Service | None, after: Service) -> list[str]:
@@ -151,4 +160,4 @@ def _loss_text(current: Protection) -> str:
 
 
 def _remedy(name: str) -> str:
-    return as_prose(filled(causes.ENDED_BACKUPS.steps, {"name": _subject(name)}))
+    return as_prose(filled(causes.ENDED_BACKUPS.steps, {"labelled": _subject(name), "orphaned": ""}))

@@ -148,7 +148,10 @@ def _of_node(view: SwarmView, homes: Homes, node: Node, survey: Sequence[FoundVo
         else:
             sizes[found.name] = found.size_bytes
     users = list(users_on(view, homes, node.id)) if sizes else []
-    tasks = list(filter(may_be_running, view.tasks_of_node(node.id)))
+    # a dead host never reports the end of the tasks that have been replaced
+    tasks = [
+        each for each in view.tasks_of_node(node.id) if may_be_running(each) and (each.is_wanted or not is_down(node))
+    ]
     for volume, size_bytes in sizes.items():
         slots = [(user.service.spec.name, user.slot) for user in users if volume in user.volumes]
         running = {view.revision_of(task).spec.name for task in tasks if volume in data_of_task(view, task)}

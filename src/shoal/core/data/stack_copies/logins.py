@@ -7,15 +7,16 @@ import shlex
 from collections import defaultdict
 from collections.abc import Iterator
 
+from shoal.core.data.backups.subjects import SecretsView
 from shoal.core.databases.servers import Server
 from shoal.core.services.defaults import container_of
 from shoal.core.tasks.payload_files import SECRETS_DIRECTORY
-from shoal.core.view import SwarmView
+from shoal.model.objects import Secret
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.effects import Effect, Kind
 
 
-def login_effects(view: SwarmView, server: Server, original: ServiceSpec, copy: ServiceSpec) -> Iterator[Effect]:
+def login_effects(view: SecretsView, server: Server, original: ServiceSpec, copy: ServiceSpec) -> Iterator[Effect]:
     """Say what the server that gets the data of `original` will ignore of its own settings."""
     for variable in server.accounts:
         if _value(view, server, original, variable) != _value(view, server, copy, variable):
@@ -50,12 +51,12 @@ def _variables(spec: ServiceSpec) -> dict[str, str]:
     return dict(line.partition("=")[::2] for line in container_of(spec).env)
 
 
-def _value(view: SwarmView, server: Server, spec: ServiceSpec, variable: str) -> bytes:
+def _value(view: SecretsView, server: Server, spec: ServiceSpec, variable: str) -> bytes:
     """Return the variable's value, or the secret that `NAME_FILE` names."""
     stated = _variables(spec)
     for reference in container_of(spec).secrets:
         path = reference.file and posixpath.join(SECRETS_DIRECTORY, reference.file.name)
-        if path and path == stated.get(f"{variable}_FILE") and (secret := view.secret(reference.secret_id)):
+        if path and path == stated.get(f"{variable}_FILE") and (secret := view.by_name(Secret, reference.secret_name)):
             return secret.spec.data.rstrip(b"\n")
     return (stated.get(variable) or server.defaults.get(variable, "")).encode()
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from shoal.core.data.backups import gaps
 from shoal.core.data.backups.imports import new_import, present_node, services_with
+from shoal.core.data.backups.subjects import SecretsView
 from shoal.core.data.copies.damage import damage_obstacle
 from shoal.core.data.stack_copies.logins import later_login_effects, login_effects
 from shoal.core.data.stack_copies.pairs import Pair, pair_data, services_of
@@ -65,7 +66,7 @@ class CopyPlan(NamedTuple):
     is_protected: bool
 
 
-def plan_copy(view: SwarmView, order: CopyOrder, new_id: NewId, now_ns: int) -> CopyPlan:
+def plan_copy(view: SecretsView, order: CopyOrder, new_id: NewId, now_ns: int) -> CopyPlan:
     """Raises ShoalError if it can't be done."""
     source, target = order.source, order.target
     if source == target:
@@ -125,7 +126,7 @@ def _check_original(view: SwarmView, pair: Pair) -> None:
         raise Conflict(f"cannot copy {entry.name}: {obstacle}")
 
 
-def _database_effects(view: SwarmView, order: CopyOrder, pair: Pair) -> Iterator[Effect]:
+def _database_effects(view: SecretsView, order: CopyOrder, pair: Pair) -> Iterator[Effect]:
     """Raises Conflict if the target's server couldn't open the files."""
     for original in (each.spec for each in services_with(view, pair.original.name)):
         if (server := server_of(original)) is None or stack_label(original) != order.source:

@@ -34,7 +34,9 @@ class Visitors:
 
         The sentence is empty for a service without a site.
         """
-        noticed = sorted(((CAUSES[finding.cause].visitors, finding.subject) for finding in findings), key=_is_partial)
+        noticed = sorted(
+            ((each.visitors or CAUSES[each.cause].visitors, each.subject) for each in findings), key=_is_partial
+        )
         sentences: dict[str, str] = {}
         for what, name in noticed:
             if what and (service := self._view.service_named(name)) is not None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import shutil
 import signal
 import socket
@@ -33,7 +34,9 @@ class Ended(NamedTuple):
     @property
     def message(self) -> str:
         """What the program has complained about, on one line."""
-        lines = dict.fromkeys(line.strip() for line in self.errors.splitlines() if line.strip())
+        # restic repeats an error for each retry, with another delay
+        plain = (re.sub(r", retrying after \S+:", ":", line.strip()) for line in self.errors.splitlines())
+        lines = dict.fromkeys(filter(None, plain))
         text, half = " / ".join(lines) or f"exit code {self.code}", MAX_MESSAGE_CHARACTERS // 2
         # rsync names the cause first, ssh last
         return text if len(text) <= MAX_MESSAGE_CHARACTERS else f"{text[:half]} … {text[-half:]}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Sequence
 
+from shoal.core.data.backups.coverage import backups_of_removed
 from shoal.core.dry_runs.addresses import lost_addresses
 from shoal.core.dry_runs.files import file_effects
 from shoal.core.effects.release import Release
@@ -17,6 +18,7 @@ from shoal.model.actions import Remove
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.requests import RemovalRequest
 from shoal.model.stacks.effects import Effect, RemovalPlan
+from shoal.model.status.finding import listed
 from shoal.store.view import View
 
 
@@ -35,9 +37,11 @@ def forecast_removal(view: View, request: RemovalRequest, now_ns: int) -> Remova
         # the removal waits for the tasks
         with stage.refusable("network", network.id), contextlib.suppress(TasksRemain):
             plan_network_removal(stage.view, network, now_ns)
+    unsaved = backups_of_removed(view, stage.view, services)
+    of_backups = [Effect(text=f"Ends the backups of {listed(unsaved)}")] if unsaved else []
     return RemovalPlan(
         obstacles=tuple(refusal.text for refusal in stage.refusals),
-        effects=(*_own_effects(view, services), *effects_of_removal(stage.view, services)),
+        effects=(*_own_effects(view, services), *of_backups, *effects_of_removal(stage.view, services)),
     )
 
 
