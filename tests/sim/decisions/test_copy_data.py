@@ -85,13 +85,23 @@ def test_another_password_is_named_with_its_remedy_and_never_shown(swarm):
     assert "hunter2" not in said
 
 
+def test_nobody_waits_for_a_service_that_cannot_log_in(swarm):
+    deploy(swarm, "staging", password="hunter2")
+    swarm.shoal("service update --detach --env-add FLAW=sick --health-cmd true --health-start-period 1h staging_web")
+    swarm.pass_seconds(30)
+    assert "staging has the data of shop" in swarm.shoal("stack copy-data --accept-losses shop staging")
+    assert swarm.places("staging_db")
+    assert not swarm.places("staging_web")
+
+
 def test_swapped_names_need_more_than_accept_losses(swarm):
     deploy(swarm, "staging")
+    swarm.hosts["h2"].volumes.rows["staging_data"], swarm.hosts["h3"].volumes.rows["staging_files"] = [8], [9]
     said = swarm.shoal("stack copy-data --accept-losses staging shop", fails=True)
     assert "shop, which has backups and is no preview" in said
     assert data_of(swarm, "shop") == ([1, 2], [3])
     swarm.shoal(f"stack copy-data {re.search(r'--accept data-[^ ]+', said)[0].strip()} staging shop")
-    assert data_of(swarm, "shop") == data_of(swarm, "staging") != ([1, 2], [3])
+    assert data_of(swarm, "shop") == ([8], [9])
 
 
 def test_a_preview_is_replaced_although_it_has_backups(swarm):
@@ -134,7 +144,7 @@ def test_if_one_node_fails_to_copy_no_node_replaces_anything(swarm, monkeypatch)
 def test_a_token_needs_both_stacks_and_never_replaces_data_with_backups(swarm):
     def copy(source, target, *stacks):
         view = swarm.store.view
-        grants = ("volume:common", "secret:backups", "label:shoal.backup.repository", "label:shoal.shared-data")
+        grants = ("volume:common", "repository:backups", "label:shoal.shared-data")
         scope = TokenScope(view, Token(name="ci", role=DEPLOY, stacks=stacks, grants=grants))
         rights.check_stacks(view, scope, source, target)
         rights.check_plan(scope, plan_copy(view, CopyOrder(source, target, None, {}), lambda: "id", 0), target)

@@ -14,7 +14,7 @@ def stack(text):
     ("text", "remedy"),
     [
         ("{services: {a: {image: a}}, jobs: {b: {image: b}}}", "jobs aren't available: .* shoal.schedule"),
-        ("services: {a: {image: a, umask: '0027'}}", "umask isn't available .* umask 027 && exec"),
+        ("services: {a: {image: a, umask: '0027'}}", "umask isn't available .*umask 027 && exec"),
         ("services: {a: {image: a, pre_start: [{command: b, volumes: [/c]}]}}", "volumes isn't available for a step"),
     ],
 )

@@ -54,12 +54,14 @@ async def copy_data(request: web.Request) -> web.Response:
 async def inspect_copy(request: web.Request) -> web.Response:
     """Return the state of one of its moves."""
     from shoal.api.views.swarm_volumes import move_view
+    from shoal.core.data.stack_copies.plan import with_awaited_slots
 
     work, move_id = await data_work(request), request.match_info["id"]
     move = MOVES.get(work.store.view, move_id)
     if move is None or move.stack_copy is None or move.stack_copy.target_stack != request.match_info["name"]:
         raise NotFound(f"move {move_id} not found")
-    return json_response(move_view(work.store.view, move, work.progress.get(move_id)))
+    awaited = with_awaited_slots(work.store.view, move)
+    return json_response(move_view(work.store.view, awaited, work.progress.get(move_id)))
 
 
 ROUTES = (

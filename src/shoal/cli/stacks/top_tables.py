@@ -11,6 +11,7 @@ from shoal.model.status.finding import listed
 NOTHING = "-"
 # a younger service's growth says since when it is
 WHOLE_HOUR_SECONDS = 3500
+NOTICED_BYTES = 1 << 20
 
 
 def top_lines(found: Json, stack: str | None, width: int | None, max_paths: int, max_services: int = 0) -> list[str]:
@@ -18,7 +19,7 @@ def top_lines(found: Json, stack: str | None, width: int | None, max_paths: int,
     prefix, services, paths = f"{stack}_" if stack else "", found["Services"], found["Paths"]
     if 0 < max_services < len(services):
         services = sorted(services, key=lambda each: -each["CPU"])[: max_services - 1]
-    head = ["SERVICE", "CPU", "MEMORY", "IN 1 HOUR", "RESTARTS", "NODES"]
+    head = ["SERVICE", "CPU", "MEMORY", "GROWTH IN 1 H", "RESTARTS", "NODES"]
     lines = table_text([head, *(_service_cells(each, prefix) for each in services)], width).splitlines()
     lines += _further(len(found["Services"]) - len(services), "more service")
     if not paths:
@@ -61,6 +62,8 @@ def _growth_text(growth_bytes: int | None, seconds: int) -> str:
     if growth_bytes is None:
         return NOTHING
     span = f" in {max(seconds // 60, 1)} min" if seconds < WHOLE_HOUR_SECONDS else ""
+    if abs(growth_bytes) < NOTICED_BYTES:
+        return "steady"
     return f"{'-' if growth_bytes < 0 else '+'}{size_text(abs(growth_bytes), binary=True)}{span}"
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+from shoal.core.deployments.history import last_deployment
 from shoal.core.orchestrate.phase import awaits_promotion, is_halted, is_rollback, is_under_way
 from shoal.core.orchestrate.trial import has_failed
 from shoal.core.services.stack import stack_label
@@ -16,6 +17,7 @@ from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import awaits_service, fails_health_check, is_unplaceable
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
+from shoal.model.deployments import DeploymentPhase
 from shoal.model.findings import causes
 from shoal.model.objects import Service, Task
 from shoal.model.states import Promotion, TaskState, UpdateState
@@ -55,7 +57,10 @@ def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Fin
         occurrence += 1
     since_ns = status.completed_at_ns or status.started_at_ns
     stack = stack_label(service.spec)
-    is_deployed = bool(service.deployment_id) and service.manual_change is None
+    # after any other update, `shoal rollback` would go further back
+    last = last_deployment(view, stack)
+    is_undone = last is not None and last.state.phase == DeploymentPhase.UNDONE
+    is_deployed = last is not None and is_undone and last.at_ns <= status.started_at_ns <= last.state.phase_since_ns
     return row.about(
         service,
         since_ns,
@@ -63,7 +68,7 @@ def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Fin
         task_id=failed.id if failed else "",
         occurrence=occurrence,
         stack=stack if is_deployed else "",
-        alone="" if is_deployed and stack else service.spec.name,
+        alone="" if is_deployed else service.spec.name,
     )
 
 

@@ -28,13 +28,15 @@ class StackCopy(Struct):
         move_ids: one for each node that gets data. The first fills the copies of all, so that they are of one moment.
         originals: by the names that they get in this move.
         is_kept_once: of the data that copies have brought, only the last is kept when it is replaced.
+        has_other_login: the target's services can't log in to the copy until a person has changed its password.
     """
 
     source_stack: str
     target_stack: str
-    move_ids: tuple[str, ...]
-    originals: dict[str, Original]
+    move_ids: tuple[str, ...] = ()
+    originals: dict[str, Original] = {}
     is_kept_once: bool = False
+    has_other_login: bool = False
 
 
 class HoldData(Struct, Call[Done], tag="hold-data"):

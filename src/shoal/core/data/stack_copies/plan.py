@@ -6,7 +6,7 @@ Each node that gets data has one move. It is an import, so the target's data is 
 from __future__ import annotations
 
 import shlex
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -27,7 +27,7 @@ from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.placement.filters import takes_tasks
 from shoal.core.services.constraint import may_run_on
-from shoal.core.services.data_sources import is_folder
+from shoal.core.services.data_sources import is_folder, is_part_of
 from shoal.core.services.database_images import server_of
 from shoal.core.services.defaults import container_of
 from shoal.core.services.stack import stack_label
@@ -82,7 +82,10 @@ def plan_copy(view: SecretsView, order: CopyOrder, new_id: NewId, now_ns: int) -
     logins = list(dict.fromkeys(effect for pair in pairs for effect in _database_effects(view, order, pair)))
     replaced = [pair.name for pair in pairs if present_node(view, (pair.name,), None) or _is_known(view, pair)]
     is_protected = _has_backups(view, target, replaced) and not is_preview(view, target)
-    moves = _moves(view, order, pairs, new_id, now_ns, is_kept_once=not is_protected)
+    draft = StackCopy(
+        source_stack=source, target_stack=target, is_kept_once=not is_protected, has_other_login=bool(logins)
+    )
+    moves = _moves(view, order, draft, pairs, new_id, now_ns)
     steps = _steps_of(view, target)
     effects = [*(Effect(kind=Kind.CAUTION, text=each) for each in omissions), *logins, *_cautions(view, order, pairs)]
     if steps and logins:
@@ -108,6 +111,15 @@ def writes_of(view: SwarmView, plan: CopyPlan, target: str) -> list[Action]:
         filled = tuple(sorted({*stored.filled, *paths.values()}))
         actions.append(STACK_FOLDERS.put(view, target, StackFolders(paths=stored.paths | paths, filled=filled)))
     return actions
+
+
+def with_awaited_slots(view: SwarmView, move: Move) -> Move:
+    """Nobody should wait for the services that can't log in, since they may never become healthy."""
+    if move.stack_copy is None or not move.stack_copy.has_other_login:
+        return move
+    services = filter(None, (view.service_named(name) for name, _ in move.slots))
+    servers = {each.spec.name for each in services if server_of(each.spec) is not None}
+    return replace(move, slots=tuple((name, slot) for name, slot in move.slots if name in servers))
 
 
 def _is_known(view: SwarmView, pair: Pair) -> bool:
@@ -148,26 +160,24 @@ def _has_backups(view: SwarmView, stack: str, replaced: Sequence[str]) -> bool:
     """The backups of a stack that has been removed count too."""
     if not services_of(view, stack):
         return any(SAVED_DATA.get(view, name) is not None for name in replaced)
-    items = (each for each in gaps.with_backups(view) if stack_label(each.service.spec) == stack)
-    return bool(replaced) and any(each.gap in _WITH_BACKUPS for each in items)
+    items = (each for each in gaps.with_backups(view) if is_part_of(each.name, replaced))
+    return any(each.gap in _WITH_BACKUPS for each in items)
 
 
 def _moves(
-    view: SwarmView, order: CopyOrder, pairs: Sequence[Pair], new_id: NewId, now_ns: int, *, is_kept_once: bool
+    view: SwarmView, order: CopyOrder, draft: StackCopy, pairs: Sequence[Pair], new_id: NewId, now_ns: int
 ) -> list[Move]:
     by_node: defaultdict[str, list[Pair]] = defaultdict(list)
     for pair in pairs:
-        node = present_node(view, (pair.name,), None) or order.node or _first_node(view, order.target, pairs)
+        node = present_node(view, (pair.name,), None) or order.node or _first_node(view, order.target, pair, pairs)
         by_node[node.id].append(pair)
     ids, moves = {node_id: new_id() for node_id in by_node}, []
     for node_id, of_node in by_node.items():
         move = new_import(view, ids[node_id], tuple(each.name for each in of_node), view.node(node_id), now_ns)
-        copy = StackCopy(
-            source_stack=order.source,
-            target_stack=order.target,
+        copy = replace(
+            draft,
             move_ids=tuple(ids.values()),
             originals={each.name: Original(name=each.original.name, node_id=each.original.node_id) for each in of_node},
-            is_kept_once=is_kept_once,
         )
         # by this label, `stack rm --volumes` knows its own
         labels = {each.name: {NAMESPACE_LABEL: order.target} for each in of_node if not is_folder(each.name)}
@@ -175,16 +185,15 @@ def _moves(
     return moves
 
 
-def _first_node(view: SwarmView, target: str, pairs: Sequence[Pair]) -> Node:
-    """New data goes beside the target's other data, or else where most originals are, since that is quickest."""
-    specs = [service.spec for pair in pairs for service in services_with(view, pair.name)]
+def _first_node(view: SwarmView, target: str, new: Pair, pairs: Sequence[Pair]) -> Node:
+    """New data goes beside the target's other data, or else beside its original, since that is quickest."""
+    specs = [service.spec for service in services_with(view, new.name)]
     of_target = set(Companions(view, Homes(view)).data_nodes(target))
     of_target.update(node.id for pair in pairs if (node := present_node(view, (pair.name,), None)))
-    original_counts = Counter(pair.original.node_id for pair in pairs)
 
     def rank(node: Node) -> tuple[int | str, ...]:
         is_suitable = takes_tasks(node) and all(may_run_on(spec, node) for spec in specs)
-        return not is_suitable, node.id not in of_target, -original_counts[node.id], node.description.hostname
+        return not is_suitable, node.id not in of_target, node.id != new.original.node_id, node.description.hostname
 
     return min(view.nodes(), key=rank)
 
