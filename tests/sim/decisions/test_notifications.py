@@ -52,7 +52,7 @@ def test_a_dead_receiver_holds_up_no_other_and_gets_its_messages_later(swarm):
     swarm.pass_seconds(200)
     swarm.change_leader()
     swarm.pass_seconds(20)
-    both = ["Shoal: node raised", "Shoal: node resolved"]
+    both = ["node h4 is down", "node h4 is no longer missing"]
     assert swarm.webhooks.titles == {"tgram://b": both}
     assert "notify" in {each.kind for each in swarm.findings()}
     swarm.webhooks.down = set()
@@ -101,7 +101,7 @@ def test_a_closed_mailbox_and_a_dead_url_cost_the_others_no_message_and_repeat_n
     swarm.until(lambda: swarm.webhooks.titles)
     swarm.switch_on(swarm.hosts["h4"])
     swarm.pass_seconds(100)
-    assert swarm.webhooks.titles == {"mailto://a": ["Shoal: node raised", "Shoal: node resolved"]}
+    assert swarm.webhooks.titles == {"mailto://a": ["node h4 is down", "node h4 is no longer missing"]}
     assert "URL 1 of alerts: a recipient was refused" in swarm.shoal("status", fails=True)
     swarm.webhooks.with_closed_mailbox, swarm.webhooks.down = set(), set()
     swarm.shoal("swarm test-notify")

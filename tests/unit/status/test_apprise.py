@@ -55,7 +55,7 @@ def test_an_email_has_the_text_as_text():
     message = email.message_from_bytes(envelope.content, policy=email.policy.default)
     assert (envelope.rcpt_tos, message["Subject"], message["Bcc"]) == (
         ["ann@example.com"],
-        "Shoal: crashes raised",
+        "<img src=x> *a* [b](http://c) <\u200b@1> @\u200beveryone :smile",
         None,
     )
     html = message.get_body(("html",)).get_content()
