@@ -194,7 +194,7 @@ def findings_page() -> str:
 
 
 def placeholder(field: re.Match[str]) -> str:
-    words = {"reference": "NODE", "stopped": "NAME", "acceptable": "NAME", "ordered": "HOST"}
+    words = {"reference": "NODE", "stopped": "NAME", "acceptable": "NAME", "alone": "NAME", "ordered": "HOST"}
     return words.get(field[1], field[1].upper())
 
 
