@@ -12,6 +12,7 @@ NOTHING = "-"
 # a younger service's growth says since when it is
 WHOLE_HOUR_SECONDS = 3500
 NOTICED_BYTES = 1 << 20
+WIDE_COLUMNS = 110
 
 
 def top_lines(found: Json, stack: str | None, width: int | None, max_paths: int, max_services: int = 0) -> list[str]:
@@ -29,8 +30,9 @@ def top_lines(found: Json, stack: str | None, width: int | None, max_paths: int,
     is_sampled = any(each["Samples"] < each["Requests"] for each in paths)
     lines += ["", f"Requests since {time_text(found['Since'])}{', estimated from a sample' * is_sampled}:"]
     head = ["SERVICE", "PATH", "REQUESTS", "ERRORS", "MEDIAN", "95%", "BEFORE", "TIME", "SLOW SINCE"]
-    rows = [head, *(_path_cells(each, prefix) for each in paths[:max_paths])]
     # on a narrow terminal, the paths need the room
+    is_narrow = width is not None and width < WIDE_COLUMNS
+    rows = [head, *(_path_cells(each, prefix, is_narrow) for each in paths[:max_paths])]
     is_one_service = stack is not None and sum(each["HasRoutes"] for each in found["Services"]) == 1
     has_slowdown = any(row[-1] for row in rows[1:])
     rows = [row[int(is_one_service) : None if has_slowdown else -1] for row in rows]
@@ -67,9 +69,12 @@ def _growth_text(growth_bytes: int | None, seconds: int) -> str:
     return f"{'-' if growth_bytes < 0 else '+'}{size_text(abs(growth_bytes), binary=True)}{span}"
 
 
-def _path_cells(path: Json, prefix: str) -> list[str]:
+def _path_cells(path: Json, prefix: str, is_narrow: bool) -> list[str]:
     slowdown = path["SlowSince"]
     is_new = slowdown is not None and slowdown["P95MillisecondsBefore"] is None
+    release = slowdown["Release"] if slowdown else ""
+    if is_narrow:
+        release = release.replace("deployment ", "#").partition(" (")[0]
     return [
         path["Service"].removeprefix(prefix),
         path["Path"],
@@ -77,7 +82,7 @@ def _path_cells(path: Json, prefix: str) -> list[str]:
         str(path["Errors"]),
         *(_time_text(path[key]) for key in ("MedianMilliseconds", "P95Milliseconds", "P95MillisecondsBefore")),
         f"{path['Share']:.0%}",
-        slowdown["Release"] + ", new" * is_new if slowdown else "",
+        release + ", new" * is_new,
     ]
 
 
