@@ -87,11 +87,13 @@ def test_another_password_is_named_with_its_remedy_and_never_shown(swarm):
 
 def test_nobody_waits_for_a_service_that_cannot_log_in(swarm):
     deploy(swarm, "staging", password="hunter2")
-    swarm.shoal("service update --detach --env-add FLAW=sick --health-cmd true --health-start-period 1h staging_web")
+    swarm.shoal(
+        "service update --detach --update-failure-action continue --env-add FLAW=sick --health-cmd true staging_web"
+    )
     swarm.pass_seconds(30)
     assert "staging has the data of shop" in swarm.shoal("stack copy-data --accept-losses shop staging")
     assert swarm.places("staging_db")
-    assert not swarm.places("staging_web")
+    assert "0/1" in swarm.shoal("service ls --filter name=staging_web")
 
 
 def test_swapped_names_need_more_than_accept_losses(swarm):

@@ -33,7 +33,8 @@ def test_every_question_of_the_dashboard_has_a_dry_run(swarm):
     values = {"service": "db", "stack": "shop", "volume": "data", "source": host.name, "snapshot": snapshot["ID"]}
     values |= {"node": other_worker(swarm, host).name, "replicas": "0", "image": "busybox:2", "revision": "1"}
     # these need deployments or a lost node; see tests/sim/effects and tests/sim/standby
-    for name in sorted({name for name, action in ACTIONS.items() if action.asks} - {"return-to", "failover"}):
+    others = {"return-to", "accept-deployment", "failover"}
+    for name in sorted({name for name, action in ACTIONS.items() if action.asks} - others):
         said = dry_run(swarm, " ".join(fill(ACTIONS[name], values)))
         assert said, name
         assert "hunter2" not in said
@@ -58,7 +59,11 @@ def test_the_work_on_a_volume_whose_host_is_down(swarm):
     assert swarm.get("/shoal/volumes/data/targets")["Move"] == {host.name: others}
     host.power_off()
     swarm.pass_seconds(60)
-    assert swarm.get("/shoal/volumes/data/targets") == {"Move": {host.name: []}, "Restore": others}
+    assert swarm.get("/shoal/volumes/data/targets") == {
+        "Move": {host.name: []},
+        "MoveObstacles": {host.name: f"node {host.name} is down"},
+        "Restore": others,
+    }
     for line in (f"volume move data {other}", "volume backup data", "volume restore data"):
         assert f"node {host.name} is down" in dry_run(swarm, line, fails=True)
     assert f"Would give data on {other} the data of" in dry_run(swarm, f"volume restore --node {other} data")

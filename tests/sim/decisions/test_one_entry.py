@@ -38,7 +38,8 @@ def test_a_dead_host_with_a_database(swarm, is_backed_up, way_out):
     assert max(map(len, lines)) <= 80
     assert lines[0] == "shop.test fails for some visitors"
     assert swarm.world.webhooks.told() == [f"node {home.name} raised"]
-    assert "5 alerts" in swarm.shoal("status", fails=True)
+    assert swarm.shoal("status", fails=True).endswith("\n1 alert\n")
+    assert "5 alerts" in swarm.shoal("status --all", fails=True)
     assert "5 alerts" in in_terminal(swarm, "status --all")
     assert ("stateful=false" in swarm.shoal("status", fails=True)) is not is_backed_up
     assert "  - until now, data of db.1" in in_terminal(swarm, "status --since 1h")

@@ -1,5 +1,7 @@
 """One event is one entry, also in a pipe, and bad input gets one line."""
 
+import re
+
 import pytest
 
 SITE = """
@@ -41,9 +43,8 @@ def test_a_deployment_is_one_line_with_its_undo_and_a_restart_is_no_release(swar
     swarm.shoal("rollback shop")
     swarm.shoal("service update --force shop_worker")
     assert "shop:2" in swarm.shoal("service ls")
-    said = swarm.shoal("status --since 1h")
-    lines = [line.split(maxsplit=2)[2] for line in said.splitlines() if line[10:].startswith("shop ")]
-    assert [(line.split()[1], line.partition(": ")[2]) for line in lines[:3]] == [
+    said = swarm.shoal("status --since 2026-09-20")
+    assert re.findall(r" shop +deployment (\d).*?: (.*)", said)[:3] == [
         ("1", "web, worker"),
         ("2", "web, worker"),
         ("3", "web, worker; it was undone"),

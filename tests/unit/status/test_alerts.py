@@ -72,7 +72,7 @@ def test_an_automatic_rollback_stays_until_somebody_acts() -> None:
     assert kinds(swarm) == ["crashes?", "release?"]
     swarm.live(id_, 60, crashing="crashes")
     assert kinds(swarm) == ["release"]
-    assert "a release of service web was rolled back due to failure" in text(swarm)
+    assert "a release of service web was rolled back because a task has ended" in text(swarm)
     swarm.send(id_, unchanged)
     assert kinds(swarm) == []
 

@@ -159,7 +159,7 @@ def test_json_has_fields_for_programs() -> None:
     document = json.loads(render("json", replace(HOSTILE, text="a"), "s").body)
     assert document == {
         "id": "1", "swarm": "s", "time": "1970-01-01T00:00:00Z", "state": "raised", "kind": "crashes", "subject": "web",
-        "text": "a", "remedy": "see `logs`",
+        "title": "a", "text": "a", "remedy": "see `logs`",
     }  # fmt: skip
 
 
