@@ -74,7 +74,9 @@ def test_data_on_a_dead_host_is_failed_over_or_restored(page: Page, answers: dic
     assert "The standby copy on n1 is probably newer than any backup" in show(page, "volume/data")
     assert "node failover --detach n2" in page.ask("failover")
     page.click("dialog button", "Cancel")
-    answers["/shoal/moves"] = [MOVE | {"FailedOver": True, "Phase": "done", "StartedAt": ago(5)}]
+    answers["/shoal/moves"] = [
+        MOVE | {"FailedOver": True, "Snapshots": {"data": "s"}, "Phase": "done", "StartedAt": ago(5)}
+    ]
     page.find("[data-operation]", "failover from n2 to n1")
 
 
