@@ -59,7 +59,7 @@ def data_of(swarm, stack):
 def test_data_on_two_nodes_is_replaced_only_with_consent_and_what_both_mount_is_left_out(swarm):
     deploy(swarm, "staging")
     before = data_of(swarm, "staging")
-    assert "--accept data-is-replaced:staging:" in swarm.shoal("stack copy-data shop staging", fails=True)
+    assert "--accept writes-are-lost:staging:" in swarm.shoal("stack copy-data shop staging", fails=True)
     swarm.shoal("stack copy-data --dry-run shop staging")
     assert data_of(swarm, "staging") == before
     said = swarm.shoal("stack copy-data --accept-losses shop staging")
@@ -102,7 +102,7 @@ def test_swapped_names_need_more_than_accept_losses(swarm):
     said = swarm.shoal("stack copy-data --accept-losses staging shop", fails=True)
     assert "shop, which has backups and is no preview" in said
     assert data_of(swarm, "shop") == ([1, 2], [3])
-    swarm.shoal(f"stack copy-data {re.search(r'--accept data-[^ ]+', said)[0].strip()} staging shop")
+    swarm.shoal(f"stack copy-data {re.search(r'--accept writes-[^ ]+', said)[0].strip()} staging shop")
     assert data_of(swarm, "shop") == ([8], [9])
 
 

@@ -81,7 +81,7 @@ def test_other_stacks_get_the_data_of_one_moment_on_any_node(tmp_path: Path, has
 
         preview = f"pr-{others[0]}"
         refused = manager.shoal("stack", "copy-data", "shop", "staging", check=False)
-        assert "to accept this, add --accept data-is-replaced:staging:" in refused.stderr
+        assert "to accept this, add --accept writes-are-lost:staging:" in refused.stderr
         check_copy(manager, "staging", "staging")
         # a deployment of production that is later than theirs must not make its files count as newer
         deploy(manager, tmp_path, "shop")

@@ -25,7 +25,7 @@ _TABLE: tuple[tuple[tuple[Kind, ...], set[Evidence], Level], ...] = (
     ((Kind.ADDRESS_GOES,), set(), _HARMFUL),
     ((Kind.SHARED_NAME_GOES,), {Evidence.MENTIONED}, _HARMFUL),
     # data
-    ((Kind.WRITES_ARE_LOST, Kind.DATA_IS_REPLACED), set(), _HARMFUL),
+    ((Kind.WRITES_ARE_LOST,), set(), _HARMFUL),
     ((Kind.DATA_MOUNT_GOES,), {Evidence.NAMED}, _PLAIN),
     ((Kind.DATA_MOUNT_GOES,), {Evidence.WAY_BACK, Evidence.UNDO_REMOVES_SERVICE}, _PLAIN),
     ((Kind.DATA_MOUNT_GOES,), {Evidence.UNWRITTEN}, _PLAIN),

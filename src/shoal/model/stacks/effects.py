@@ -47,10 +47,8 @@ class Kind(StrEnum):
     # a service with data gets another image or command
     OTHER_PROGRAM_ON_DATA = "other-program-on-data"
     FILES_ARE_DELETED = "files-are-deleted"
-    # a failover goes on from a standby copy
+    # a failover goes on from a standby copy, or a stack from the data of another
     WRITES_ARE_LOST = "writes-are-lost"
-    # by that of another stack
-    DATA_IS_REPLACED = "data-is-replaced"
     VARIABLE_CHANGES = "variable-changes"
     # it is removed or becomes blank
     VARIABLE_GOES = "variable-goes"

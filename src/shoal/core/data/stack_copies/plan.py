@@ -221,7 +221,7 @@ def _cautions(view: SwarmView, order: CopyOrder, pairs: Sequence[Pair]) -> Itera
 def _replacement(order: CopyOrder, names: Sequence[str], is_protected: bool) -> Effect:
     backups = ", which has backups and is no preview," if is_protected else ""
     return Effect(
-        kind=Kind.DATA_IS_REPLACED,
+        kind=Kind.WRITES_ARE_LOST,
         text=f"the data of {order.target}{backups} is replaced by that of {order.source}: {', '.join(names)}",
         remedy="check the order of the names: the first stack gives, the second one gets",
         names=(order.target,),
