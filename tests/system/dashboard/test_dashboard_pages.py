@@ -371,10 +371,11 @@ def test_a_manager_that_has_only_the_api_of_docker(page: Page, answers: dict[str
     times = {"preread": "2026-01-01T00:00:00Z", "read": "2026-01-01T00:00:01Z"}
     answers["/containers/webrunningrunning/stats"] = samples | times | {"memory_stats": {"usage": 7 * 10**6}}
     page.driver.refresh()
-    page.find("#attention", "doesn't offer this")
+    page.find("#attention", "doesn't have this command")
     assert not page.all(".calm")
     for address in PAGES:
-        assert "Can't be loaded" not in show(page, address), address
+        shown = show(page, address)
+        assert shown.count("Can't be loaded") == shown.count("doesn't have this command"), address
     assert re.search(r"50\s%\s+Memory\s+7.0 MB", show(page, "service/web"))
     assert "doesn't have this command" in page.ask("restart")
 
