@@ -56,7 +56,7 @@ async def inspect_copy(request: web.Request) -> web.Response:
     from shoal.api.views.swarm_volumes import move_view
     from shoal.core.data.stack_copies.plan import with_awaited_slots
 
-    work, move_id = await data_work(request), request.match_info["id"]
+    work, move_id = await data_work(request), request.match_info["move"]
     move = MOVES.get(work.store.view, move_id)
     if move is None or move.stack_copy is None or move.stack_copy.target_stack != request.match_info["name"]:
         raise NotFound(f"move {move_id} not found")
@@ -66,5 +66,5 @@ async def inspect_copy(request: web.Request) -> web.Response:
 
 ROUTES = (
     Route("POST", "/shoal/stacks/{name}/data-copies", copy_data, DEPLOY, Scope.LEADER),
-    Route("GET", "/shoal/stacks/{name}/data-copies/{id}", inspect_copy, DEPLOY, Scope.LEADER),
+    Route("GET", "/shoal/stacks/{name}/data-copies/{move}", inspect_copy, DEPLOY, Scope.LEADER),
 )
