@@ -79,3 +79,9 @@ def test_tail_counts_the_matches(tmp_path):
         "match 3000\n",
         "match 4000\n",
     ]
+
+
+def test_a_text_is_found_as_it_is_seen_although_a_word_of_it_has_a_colour(tmp_path):
+    line = "GET /cart \x1b[31m500\x1b[0m 3 ms\n"
+    (tmp_path / "log").write_bytes(b"".join(encode_lines([line.encode(), *[b"other\n"] * 3], "stdout", 1)))
+    assert found(tmp_path / "log", LogOptions(search=LogSearch(text="/cart 500 3"))) == [line]

@@ -1,6 +1,7 @@
 """`shoal stack top` shows what clients have got from real gateways."""
 
 import json
+import sys
 
 import pytest
 
@@ -59,6 +60,23 @@ def test_the_slow_path_and_its_release_are_found_on_all_nodes(tmp_path):
         (service,) = top()["Services"]
         assert 0 < service["Memory"] < service["MemoryLimit"] == 64 << 20
         assert "shop.localhost/cgi-bin/fail/:id (6)" in node.shoal("route", "logs").stdout
+
+        node.shoal("swarm", "update", "--api-port", "2376")
+        wait_for(lambda: ":2376" in node.execute("ss", "-ltn").stdout, "the port is open")
+        flags = ("--role", "read", "--stack", "shop", "--endpoint", node.address, "--base64")
+        token = node.shoal("token", "create", "ann", *flags).stdout.strip()
+        as_reader = (
+            "env",
+            "-u",
+            "DOCKER_HOST",
+            f"SHOAL_TOKEN={token}",
+            sys.executable,
+            "-m",
+            "shoal.cli.start",
+            "stack",
+            "top",
+        )
+        assert "/cgi-bin/search/:id" in node.execute(*as_reader, "shop").stdout
 
         lab.node("w1").kill()
         done = node.shoal("stack", "top", "--all")

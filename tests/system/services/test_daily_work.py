@@ -114,6 +114,7 @@ def test_a_search_finds_the_errors_of_a_renamed_service_and_of_a_new_task(laptop
         ("blog_web", x) for x in ("3", "KeyError", "5")
     ]
     assert laptop.run("shoal stack logs --raw blog 2>/dev/null | grep -i keyerror") == "KeyError\nkeyerror\n"
+    assert laptop.run("shoal logs --no-log-prefix --grep KEYERR -i blog_app 2>&1") == "keyerror\n"
     assert laptop.run("shoal service logs --raw blog_app 2>&1 >/dev/null") == "keyerror\n"
     with laptop.start("exec shoal service logs --raw --follow --grep KEYERR -i blog_app 2>/dev/null") as following:
         try:
