@@ -102,7 +102,8 @@ def test_other_stacks_get_the_data_of_one_moment_on_any_node(tmp_path: Path, has
         manager.shoal("swarm", "update", "--api-port", "2376")
         wait_for(lambda: ":2376" in manager.execute("ss", "-ltn").stdout, "the port is open")
         flags = ("--role", "deploy", "--stack", "shop", "--stack", "ci", "--endpoint", manager.address, "--base64")
-        token = manager.shoal("token", "create", "ci", *flags).stdout.strip()
+        binds = (f"--allow=bind:{tmp_path}/{each}" for each in ("uploads", "uploads-ci"))
+        token = manager.shoal("token", "create", "ci", *flags, *binds).stdout.strip()
         as_job = ("env", "-u", "DOCKER_HOST", f"SHOAL_TOKEN={token}", sys.executable, "-m", "shoal.cli.start", "stack")
         assert "ci has the data of shop" in manager.execute(*as_job, "copy-data", "shop", "ci").stdout
         assert manager.execute(*as_job, "copy-data", "--accept-losses", "shop", "staging", check=False).returncode
