@@ -25,7 +25,8 @@ from shoal.model.messages import EndSession, NodeChanged
 from shoal.model.netstate import Connection, IngressState, NetworkChange, OverlayService, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachResponse, Identity
 from shoal.model.objects import Cluster, JobStatus, Network, Node, NodeDescription, Revision, Service, Task
-from shoal.model.routes import GatewayState
+from shoal.model.page_checks import TaskRequest
+from shoal.model.routes import GatewayState, SiteAnswer
 from shoal.model.specs import NetworkSpec, NodeSpec, Platform, Resources, ServiceSpec
 from shoal.model.states import Availability, NodeState, Role, TaskState
 from shoal.rpc.link import Frames, Link, make_frame_pair, make_pair
@@ -67,6 +68,9 @@ class FakeNetwork:
 
     async def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:
         return self.listening.get(task_id)
+
+    async def request_task(self, task_id: str, request: TaskRequest) -> SiteAnswer | None:
+        return SiteAnswer(status=200)
 
     async def wait_for_routes(self) -> None:
         """`change` has applied them already."""

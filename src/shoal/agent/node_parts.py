@@ -21,6 +21,8 @@ from shoal.model.containers.container import Container
 from shoal.model.netstate import Connection, Sandbox, SandboxRequest
 from shoal.model.node_port import AttachResponse
 from shoal.model.objects import NodeDescription, Revision, Task
+from shoal.model.page_checks import TaskRequest
+from shoal.model.routes import SiteAnswer
 from shoal.model.specs import ServiceSpec
 
 # Tasks between the creation of their namespace and the start of their container: enough to keep every processor busy.
@@ -36,6 +38,9 @@ class TaskNetwork(Protocol):
 
     async def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:
         """Return the TCP ports on which a task accepts clients from outside; None if that can't be found out."""
+
+    async def request_task(self, task_id: str, request: TaskRequest) -> SiteAnswer | None:
+        """Send a request on behalf of a task of this node; None if that isn't possible."""
 
     async def attach(self, request: SandboxRequest) -> Sandbox:
         """Create the namespace of a task, or return the existing one."""

@@ -18,6 +18,7 @@ from shoal.agent.draining import drain
 from shoal.agent.host_ports import choose_host_ports, host_ports_of
 from shoal.agent.listening import PortWatch
 from shoal.agent.node_parts import NodeParts
+from shoal.agent.page_check import PageCheck
 from shoal.agent.stamps import Writer
 from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, confined_if_rehearsed, mesh_of, sandbox_request, with_service_names
@@ -108,6 +109,7 @@ class TaskRunner:
         self._is_attached = False
         self._ports = PortWatch(revision.spec, parts.network.listening_ports, lambda: self.task, self._set)
         self._checks = TaskChecks(parts, revision.spec, lambda: self.status, self._set)
+        self._pages = PageCheck(parts.network.request_task, lambda: self.task, self._set)
         self._volumes = AnonymousVolumes(parts, revision.spec, lambda: self.task, self._set, self._stamp)
         self._permit: asyncio.TimerHandle | None = None
         self._desired_changed = asyncio.Event()
@@ -159,6 +161,8 @@ class TaskRunner:
 
     def follow(self, sent: Task) -> None:
         """Take over what depends on the service's current spec, even if the task is draining already."""
+        if sent.is_wanted and not sent.is_leaving:
+            self.task = replace(self.task, page_comparisons=sent.page_comparisons)
         if sent.keeps_volumes is not None:
             self.task = replace(self.task, keeps_volumes=sent.keeps_volumes)
             self._volumes.wake()
@@ -320,11 +324,14 @@ class TaskRunner:
         if container.config.fillings:
             self._warn(await asyncio.to_thread(filling_warnings, self._parts, container.config))
         status = ContainerStatus(container_id=container.id, pid=container.state.pid)
-        if container.state.health is not None or self.task.awaited_ports or self._checks.ready_command:
+        has_checks = container.state.health is not None or self._checks.ready_command
+        if has_checks or self.task.awaited_ports or self.task.page_comparisons:
             # the task stays STARTING until it works, but its container is reported now
             self._set(replace(self.status, container=status))
             await self._entrust(container)
-            if not await self._while_wanted(self._becomes_ready(container)):
+            async with self._pages.asking_old_task():
+                is_ready = await self._while_wanted(self._becomes_ready(container))
+            if not is_ready:
                 await self._wait()
                 return
         await self._ports.poll()
@@ -332,7 +339,7 @@ class TaskRunner:
         self._advance(TaskEvent.STARTED, Detail(container=status, image=image))
 
     async def _becomes_ready(self, container: Container) -> bool:
-        """Wait until a container is healthy, listens and is ready; False if it fails first."""
+        """Wait until a container is healthy, listens, is ready and answers; False if it fails first."""
         has_check = container.state.health is not None
         if has_check and not await self._checks.wait_until_healthy(self.task, container):
             return False
@@ -340,7 +347,12 @@ class TaskRunner:
         if self.task.awaited_ports and not await self._checks.wait_until_ready(container.id):
             return False
         await self._ports.wait(self._is_running, is_healthy=has_check)
-        return self._is_running() and await self._checks.wait_until_ready(container.id)
+        if not self._is_running() or not await self._checks.wait_until_ready(container.id):
+            return False
+        if self.task.page_comparisons or self.status.bad_page:
+            await self._ports.poll()
+            await self._pages.wait(self._is_running)
+        return self._is_running()
 
     def _is_running(self) -> bool:
         container = self._find_container()

@@ -15,6 +15,7 @@ from shoal.model.containers.spec import ImagePin
 from shoal.model.containers.swarm_images import EndedTag, SharedImage
 from shoal.model.netstate import DEFAULT_FIRST_VNI, WIREGUARD_PORT
 from shoal.model.node_port import JoinTokens
+from shoal.model.page_checks import BadPage, PageComparison
 from shoal.model.rollouts import Rollout, UpdateDefaults
 from shoal.model.specs import (
     ClusterSpec,
@@ -358,6 +359,8 @@ class TaskStatus(Struct):
     # what it passes on to the next task of its slot; see core/tasks/identity.py
     hostname: str = ""
     lifetime: Lifetime = Lifetime.UNKNOWN
+    # while it stays STARTING because an old task answers better
+    bad_page: BadPage | None = None
     # a `TaskCause`, if one fits; `err` or `message` has the same in words
     cause: str = ""
 
@@ -466,6 +469,7 @@ class Task(Struct, tag="task"):
     ends_streams_early: bool = False  # only as sent to its node: it stops, and visitors have no other task
     follows_compose: bool = False  # only as sent to its node: see core/tasks/as_in_compose.py
     keeps_volumes: bool | None = None  # likewise: see core/data/volumes/keeping.py
+    page_comparisons: tuple[PageComparison, ...] = ()  # likewise: see core/dispatch/page_comparisons.py
     # likewise: what its node enters into its status
     hostname: str = ""
     lifetime: Lifetime = Lifetime.UNKNOWN

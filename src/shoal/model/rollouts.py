@@ -30,6 +30,8 @@ class SlotTrial(Struct):
     ready_at_ns: int = 0
     # how often the slot has stopped working
     setback_count: int = 0
+    # since when its task has had a bad page although the other services work; 0: it hasn't
+    bad_page_since_ns: int = 0
 
 
 class BlamedTask(Struct):

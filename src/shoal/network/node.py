@@ -32,7 +32,8 @@ from shoal.model.netstate import (
     Sandbox,
     SandboxRequest,
 )
-from shoal.model.routes import HTTP_PORT, HTTPS_PORT
+from shoal.model.page_checks import TaskRequest
+from shoal.model.routes import HTTP_PORT, HTTPS_PORT, SiteAnswer
 from shoal.model.status.diagnosis import PathFacts, PortConflict, SwarmFacts
 from shoal.model.status.paths import MeasuredPath
 from shoal.network.firewall.host_firewall import HostFirewall, has_legacy_rules
@@ -210,6 +211,19 @@ class NodeNetwork:
     async def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:
         """Return the TCP ports on which a task accepts clients from outside; None if that can't be found out."""
         return await self._run(lambda: self._state.tasks.listening_ports(task_id, has_routes))
+
+    async def request_task(self, task_id: str, request: TaskRequest) -> SiteAnswer | None:
+        """Send a request on behalf of a task of this node; None if that isn't possible."""
+        # a node without routes never needs this code
+        from shoal.network.routes.visitor import request_task
+
+        try:
+            as_gateway = request.is_from_gateway
+            channel = await self._run(lambda: self._state.tasks.client_socket(task_id, as_gateway=as_gateway))
+        except (OSError, Unavailable):
+            return None
+        with channel:
+            return await request_task(request, channel)
 
     async def change(self, update: NetworkChange) -> None:
         """Apply a change from a manager; one older than the current state is ignored.

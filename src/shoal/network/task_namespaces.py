@@ -10,6 +10,7 @@ Blocking: runs in the network's worker thread only.
 from __future__ import annotations
 
 import contextlib
+import socket
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -185,6 +186,12 @@ class TaskNamespaces:
         """Return a netlink socket in a task's namespace. Raises FileNotFoundError."""
         with namespace.entered(self._files.descriptor(task_id), self._ingress.host_netns):
             return Socket(protocol)
+
+    def client_socket(self, task_id: str, *, as_gateway: bool) -> socket.socket:
+        """Return a TCP socket in a task's namespace, or in the one from which gateways connect. Raises OSError."""
+        netns = self._ingress.netns if as_gateway else self._files.descriptor(task_id)
+        with namespace.entered(netns, self._ingress.host_netns):
+            return socket.socket()
 
     def connections(self, task_id: str) -> tuple[Connection, ...]:
         """Return the connections that clients have to a task, none if it is not attached. Raises Unavailable."""

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Protocol
 
 from shoal.core.containers.volume import volume_requests, with_names
@@ -14,6 +15,8 @@ from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
 from shoal.model.containers.container import Container, ContainerConfig, Health, HealthResult, HealthStatus
 from shoal.model.netstate import Connection, NetworkChange, Overlay, OverlayUpdate
+from shoal.model.page_checks import TaskRequest
+from shoal.model.routes import SiteAnswer
 from shoal.network.names.table import NetworkTable, fold
 from tests.doubles.cluster import FakeNetwork
 from tests.doubles.fake_engine import FakeEngine
@@ -197,6 +200,7 @@ class Kernel(FakeNetwork):
         self._engine = engine
         self._networks: dict[str, Overlay] = {}
         self._tables: dict[str, NetworkTable] = {}
+        self.answer: Callable[[TaskRequest], Awaitable[SiteAnswer | None]] = partial(super().request_task, "")
 
     async def set_node_number(self, number: int) -> None:
         del number
@@ -220,6 +224,9 @@ class Kernel(FakeNetwork):
         runs = [run for run in self._engine.runs.values() if run.task_id == task_id and run.port]
         second_ports = (int(variables(run.config.env).get("SECOND_PORT", run.port)) for run in runs)
         return frozenset((*(run.port for run in runs), *second_ports))
+
+    async def request_task(self, task_id: str, request: TaskRequest) -> SiteAnswer | None:
+        return await self.answer(request)
 
     @property
     def routed_task_ids(self) -> set[str]:

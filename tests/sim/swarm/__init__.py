@@ -20,8 +20,9 @@ fails its health check, `FLAW=quit:5` exits with 0 after five seconds, `EXITS=ye
 `PORT=80` listens after a random time or after `LISTENS_IN=1`, `SECOND_PORT=443` opens together with that port, and
 `STOPS_IN=8` takes that long to stop. `STREAMS=yes` has a visitor whose response never ends. With `UPGRADES=yes`, an
 earlier `RELEASE` doesn't start on the volume of a later one. Visitors get 200, another status with
-`FLAW=status:500`, or with `PROXIES=shop_app` the answer of that service. A volume is a list in
-`host.volumes.rows`. Every image exists, unless `missing` is in its name.
+`FLAW=status:500`, or with `PROXIES=shop_app` the answer of that service. Such a flaw ends after
+`WARMS_UP_IN=20`, or when a task of `NEEDS=shop_setup` has ended. The port `NO_HTTP=22` speaks another protocol.
+A volume is a list in `host.volumes.rows`. Every image exists, unless `missing` is in its name.
 
 There is no Raft, kernel or HAProxy: test those in `tests/system`.
 """

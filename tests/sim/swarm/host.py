@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from shoal.agent.agent import Agent
@@ -26,6 +27,7 @@ from tests.sim.cluster.light.host import LightHost
 from tests.sim.cluster.light.leases import LeaseKeeper
 from tests.sim.cluster.light.pool import lease_end_file
 from tests.sim.cluster.light.volumes import Volumes
+from tests.sim.swarm.visitor import request_task
 
 if TYPE_CHECKING:
     from tests.sim.swarm.world import World
@@ -84,6 +86,7 @@ class Host(LightHost):
         self.described: dict[str, Any] = {"has_haproxy": True}
         self.failing: set[str] = set()
         self.engine.passes = lambda _run, command: command not in self.failing
+        self.kernel.answer = partial(request_task, world, self)
         self.keeper = LeaseKeeper(self, world.judge.seen)
         self.volumes = Volumes(self)
         self.reports = Reports(self.clock)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+from shoal.model.netstate import SandboxRequest
+from shoal.model.page_checks import TaskRequest
 from shoal.model.route_steps import Maintenance
 from shoal.model.routes import SiteAnswer
 from tests.sim.cluster.apps import variables
@@ -37,7 +39,9 @@ def _answer_of_run(world, host, run, path: str) -> SiteAnswer:
     if backend := told.get("PROXIES"):
         return _answer_of_first(world, host, path, lambda run: run.port and slot_of(run).startswith(f"{backend}."), 502)
     flaw, _, status = told.get("FLAW", "").partition(":")
-    is_flawed = flaw == "status" and path != told.get("GOOD_PATH")
+    is_warm = world.loop.now - run.started_at > float(told.get("WARMS_UP_IN", "inf"))
+    is_mended = "NEEDS" in told and any(line.startswith(f"-{told['NEEDS']}.") for line in world.witness.lines)
+    is_flawed = flaw == "status" and path != told.get("GOOD_PATH") and not is_warm and not is_mended
     return SiteAnswer(status=int(status) if is_flawed else 200)
 
 
@@ -48,3 +52,27 @@ async def request_page(world, name: str, path: str) -> SiteAnswer | None:
     world.requested.append(name + path)
     await asyncio.sleep(world.page_seconds)
     return answer
+
+
+async def request_task(world, client, request: TaskRequest) -> SiteAnswer:
+    """`world.probed` gets the release that a request reaches, with the request."""
+    task_ids = {
+        task_id for host in world.hosts for task_id, each in host.kernel.attached.items() if _has(each, request)
+    }
+
+    def is_target(run) -> bool:
+        told = variables(run.config.env)
+        if run.task_id not in task_ids or not run.port:
+            return False
+        world.probed.append((int(told.get("RELEASE", 0)), request))
+        return request.port in {run.port, int(told.get("SECOND_PORT", 0))} - {int(told.get("NO_HTTP", 0))}
+
+    answer = _answer_of_first(world, client, request.path, is_target, 0)
+    await asyncio.sleep(world.page_seconds)
+    return answer
+
+
+def _has(sandbox: SandboxRequest, request: TaskRequest) -> bool:
+    overlay_addresses = [address for link in sandbox.overlays for address in link.addresses]
+    addresses = [sandbox.ingress_address or ""] if request.is_from_gateway else overlay_addresses
+    return any(address.partition("/")[0] == request.address for address in addresses)

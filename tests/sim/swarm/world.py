@@ -61,7 +61,7 @@ class World:
             registry=Registry(),
             request_page=partial(request_page, self),
         )
-        self.page_seconds, self.requested = 0.01, []
+        self.page_seconds, self.requested, self.probed = 0.01, [], []
         self.loop.set_exception_handler(self.judge.note_unhandled)
         # some commands send their requests from several threads
         self.lock = threading.RLock()

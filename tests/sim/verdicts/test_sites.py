@@ -8,6 +8,8 @@ from tests.sim.decisions.project import DATA, DATABASE, deploy, outcomes, releas
 from tests.sim.swarm.visitor import answer_of
 
 URL = "https://shop.localhost"
+# no old task is left to compare with, so only the leader's check can find a bad release
+STOP_FIRST = {"update_config": {"order": "stop-first"}}
 
 
 def status(swarm):
@@ -31,7 +33,7 @@ def with_proxy(release, flaw="", listens_in=0.1, **settings):
 def test_a_healthy_release_that_serves_errors_is_undone(swarm, flaw, page_seconds):
     swarm.world.page_seconds = page_seconds
     deploy(swarm, web=site(1, healthcheck={"test": "true"}))
-    printed = deploy(swarm, web=site(2, flaw, healthcheck={"test": "true"}), fails=True)
+    printed = deploy(swarm, web=site(2, flaw, deploy=STOP_FIRST, healthcheck={"test": "true"}), fails=True)
     assert f" s: {URL} " in printed.splitlines()[-1]
     assert f"Deployment 1 still serves {URL}" in printed
     assert (status(swarm), releases_of(swarm, "web")) == (200, [1])
@@ -73,7 +75,7 @@ def test_only_a_change_for_the_worse_fails(swarm):
 @pytest.mark.parametrize("refusal", [400, 403, 404])
 def test_a_release_that_takes_the_page_away_is_undone(swarm, before, refusal):
     deploy(swarm, web=site(1, before))
-    verdict = deploy(swarm, web=site(2, f"status:{refusal}"), fails=True).splitlines()[-1]
+    verdict = deploy(swarm, web=site(2, f"status:{refusal}", deploy=STOP_FIRST), fails=True).splitlines()[-1]
     assert f"{URL} answers {refusal}" in verdict
     assert "shoal.https.check" in verdict
     assert releases_of(swarm, "web") == [1]
@@ -112,7 +114,7 @@ def test_repeating_a_release_that_has_lost_the_page_fails_again(swarm):
 @pytest.mark.parametrize("flaw", ["status:500", "status:400"])
 def test_a_release_whose_check_could_not_finish_is_no_standard(swarm, flaw, next_release):
     def release(number, flaw="", **keywords):
-        web = site(number, flaw, deploy={"placement": {"constraints": ["node.hostname==h2"]}})
+        web = site(number, flaw, deploy={"placement": {"constraints": ["node.hostname==h2"]}, **STOP_FIRST})
         db = service(1, restart="always", deploy={"placement": {"constraints": ["node.hostname==h3"]}}, **DATA)
         return deploy(swarm, web=web, db=db, **keywords)
 

@@ -8,53 +8,32 @@ change for the worse counts.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from http import HTTPStatus
-from ipaddress import ip_address, ip_network
 
 from shoal.core.deployments.history import services_of
 from shoal.core.orchestrate.slots import waits_for_lost_node
 from shoal.core.paths.reports import failing_paths
-from shoal.core.routes.addresses import WILDCARD, Address
-from shoal.core.routes.labels import routing_of
-from shoal.core.routes.options import RouteOptions
+from shoal.core.routes.answers import (
+    LOST_PAGE_ADVICE,
+    WHILE_STARTING,
+    answer_text,
+    falls_short,
+    is_failure,
+    is_page,
+    patience_ns,
+)
+from shoal.core.routes.pages import Page, pages_of_spec
 from shoal.core.services.defaults import is_replicated, wanted_replicas
-from shoal.core.settings.service import HTTPS_CHECK, PROGRESS_DEADLINE
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
 from shoal.model.deployments import DeploymentHead, DeploymentPhase, DeploymentState
-from shoal.model.route_steps import ForwardAuth
-from shoal.model.routes import EXACT, SiteAnswer
+from shoal.model.page_checks import Standard
+from shoal.model.routes import SiteAnswer
 
 MAX_PAGES = 50
-# how long an address must keep failing
-PATIENCE_NS = 30 * SECOND_NS
-# A proxy gives these answers while its backend starts, which may take longer.
-STARTING_PATIENCE_NS = 90 * SECOND_NS
-_WHILE_STARTING = (0, HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
-# Django answers 400 to a name that it doesn't know, Rails 403, and nginx 403 or 404 for an empty folder.
-_REFUSALS = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
-# where the leader's requests come from
-_LOOPBACK = ip_address("127.0.0.1")
 # an address that can't fail the deployment doesn't hold it up for longer than this
 WARNING_WAIT_NS = SECOND_NS // 5
-
-
-class Page(Struct):
-    """What is requested of a route. `address` is the route's own, and so stays the same if a label changes `path`.
-
-    `is_guarded`: the route itself may answer the leader with 403.
-    """
-
-    address: str
-    host: str
-    path: str
-    is_guarded: bool = False
-
-    @property
-    def url(self) -> str:
-        return f"https://{self.host}{'' if self.path == '/' else self.path}"
 
 
 class SiteRound(Struct):
@@ -84,41 +63,11 @@ def pages_of(view: SwarmView, stack: str, left_out: Sequence[str] = ()) -> list[
     firsts: dict[str, Page] = {}
     aliases: dict[str, Page] = {}
     for service in services_of(view, stack):
-        spec, routing = service.spec, routing_of(service.spec.labels)
-        is_off = is_replicated(spec) and not wanted_replicas(service)
-        if routing is None or is_off or spec.name in left_out or HTTPS_CHECK.of(spec.labels) == "false":
-            continue
-        seen = set()
-        for address, port in routing.ports.items():
-            if not address.host.startswith(WILDCARD):
-                path, is_guarded = _path(address, HTTPS_CHECK.of(spec.labels)), _is_guarded(routing.routes[address])
-                page = Page(address=str(address), host=address.host, path=path, is_guarded=is_guarded)
-                (aliases if (page.path, port) in seen else firsts)[page.address] = page
-                seen.add((page.path, port))
+        is_off = is_replicated(service.spec) and not wanted_replicas(service)
+        if not is_off and service.spec.name not in left_out:
+            for page in pages_of_spec(service.spec):
+                (aliases if page.is_alias else firsts)[page.address] = page
     return list((firsts | aliases).values())[:MAX_PAGES]
-
-
-def _path(address: Address, chosen: str) -> str:
-    """Return a path that the route serves. For the route `/api`, both `/up` and `/api/up` mean `/api/up`."""
-    if address.path.endswith(EXACT) or not chosen.startswith("/"):
-        return address.path.removesuffix(EXACT) or "/"
-    is_below_route = f"{chosen.partition('?')[0]}/".startswith(f"{address.path}/")
-    return chosen if is_below_route else address.path + chosen
-
-
-def _is_guarded(options: RouteOptions) -> bool:
-    is_leader_allowed = options.allowed is None or any(_LOOPBACK in ip_network(each) for each in options.allowed)
-    return not is_leader_allowed or any(isinstance(step, ForwardAuth) for step in options.steps)
-
-
-def is_refusal(page: Page, answer: SiteAnswer) -> bool:
-    """Whether an answer is a change for the worse if the address gave a page before."""
-    return answer.status in _REFUSALS and not (page.is_guarded and answer.status == HTTPStatus.FORBIDDEN)
-
-
-def is_failure(answer: SiteAnswer) -> bool:
-    """A login, a redirect and a maintenance page are answers like any other."""
-    return not answer.status or (answer.status >= HTTPStatus.INTERNAL_SERVER_ERROR and not answer.is_maintenance)
 
 
 def with_statuses_before(state: DeploymentState, answers: Mapping[str, SiteAnswer | None]) -> DeploymentState:
@@ -135,12 +84,8 @@ def with_earlier_standard(state: DeploymentState, earlier: DeploymentState) -> D
     if earlier.was_live and not earlier.unchecked_sites:
         return state
     answered = {*earlier.statuses_before, *earlier.broken_sites, *earlier.unchecked_sites}
-    pages = {address for address, status in earlier.statuses_before.items() if _is_page(status)}
+    pages = {address for address, status in earlier.statuses_before.items() if is_page(status)}
     return replace(state, broken_sites=tuple(sorted(answered)), lost_pages=tuple(sorted({*pages, *earlier.lost_pages})))
-
-
-def _is_page(status: int | None) -> bool:
-    return status is not None and status < HTTPStatus.BAD_REQUEST
 
 
 def judge_sites(view: SwarmView, deployment: DeploymentHead, found: SiteRound) -> SiteVerdict:
@@ -160,16 +105,17 @@ def judge_sites(view: SwarmView, deployment: DeploymentHead, found: SiteRound) -
 def _judge_page(view: SwarmView, deployment: DeploymentHead, page: Page, found: SiteRound) -> SiteVerdict:
     state = deployment.state
     before, answer = state.statuses_before.get(page.address), found.answers.get(page.address)
-    has_answered = before is not None or page.address in state.broken_sites
+    standard = _standard_before(state, page)
+    has_answered = standard > Standard.NONE
     if page.address not in found.answers:
         return SiteVerdict(is_decided=not has_answered and found.lasted_ns >= WARNING_WAIT_NS)
     if answer is None:
         notes = {page.url: "wasn't checked, because the leader's gateway doesn't answer"}
         return SiteVerdict(notes=notes, unchecked=(page.address,)) if has_answered else SiteVerdict()
-    has_lost_page = is_refusal(page, answer) and (_is_page(before) or page.address in state.lost_pages)
-    if not has_lost_page and not is_failure(answer):
+    # a failure gets a note even if it can't fail the deployment
+    if not falls_short(answer, max(standard, Standard.ANSWER), is_guarded=page.is_guarded):
         return SiteVerdict()
-    text = _failure_text(answer)
+    text, has_lost_page = answer_text(answer.status), not is_failure(answer)
     # a host that was down already explains nothing if the address answered without it
     ignored_services = state.broken_before if before is not None else ()
     if excuse := _fault_of_hosts(view, deployment.stack, answer, ignored_services):
@@ -180,24 +126,24 @@ def _judge_page(view: SwarmView, deployment: DeploymentHead, page: Page, found: 
         is_decided=found.lasted_ns >= _patience_ns(view, state, answer),
         notes={page.url: text},
         worse=(page.url,),
-        is_news=_is_page(before) if has_lost_page else before is not None,
-        advice=f"if that is on purpose, name another page in the label {HTTPS_CHECK.label}" if has_lost_page else "",
+        is_news=is_page(before) if has_lost_page else before is not None,
+        advice=LOST_PAGE_ADVICE if has_lost_page else "",
     )
 
 
-def _failure_text(answer: SiteAnswer) -> str:
-    return f"answers {answer.status}" if answer.status else "gives no answer"
+def _standard_before(state: DeploymentState, page: Page) -> Standard:
+    if is_page(state.statuses_before.get(page.address)) or page.address in state.lost_pages:
+        return Standard.PAGE
+    has_answered = page.address in state.statuses_before or page.address in state.broken_sites
+    return Standard.ANSWER if has_answered else Standard.NONE
 
 
 def _patience_ns(view: SwarmView, state: DeploymentState, answer: SiteAnswer) -> int:
-    """A progress deadline that somebody has set says how long a start may take."""
     if state.phase == DeploymentPhase.UNDOING and not state.returned:
         return 0
-    if answer.status not in _WHILE_STARTING:
-        return PATIENCE_NS
-    labels = [service.spec.labels for service in filter(None, map(view.service_named, state.watched))]
-    chosen_ns = [PROGRESS_DEADLINE.of(each) for each in labels if PROGRESS_DEADLINE.is_set(each)]
-    return max(chosen_ns, default=STARTING_PATIENCE_NS)
+    return patience_ns(
+        answer.status, [service.spec for service in filter(None, map(view.service_named, state.watched))]
+    )
 
 
 def _fault_of_hosts(view: SwarmView, stack: str, answer: SiteAnswer, ignored_services: Sequence[str]) -> str:
@@ -209,7 +155,7 @@ def _fault_of_hosts(view: SwarmView, stack: str, answer: SiteAnswer, ignored_ser
         if tasks and all(is_away) and service.spec.name not in ignored_services:
             return f"the node of {service.spec.name} is down"
         node_ids |= {task.node_id for task in tasks if not task.status.state.is_terminal}
-    if answer.status in _WHILE_STARTING:
+    if answer.status in WHILE_STARTING:
         # any other status has come from a task, so the way to that task is sound
         node_ids |= {node.id for node in view.nodes() if node.manager_status is not None}
     if any({path.start.id, path.end.id} <= node_ids for path in failing_paths(view)):

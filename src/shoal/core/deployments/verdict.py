@@ -9,14 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from shoal.core.deployments.history import services_of
+from shoal.core.deployments.history import last_deployment, services_of
 from shoal.core.deployments.service_reports import STUCK, Condition, ServiceReport, ServiceReporter
 from shoal.core.services.kinds import has_clients
+from shoal.core.services.stack import stack_label
 from shoal.core.settings.service import DEPENDS_ON, PROGRESS_DEADLINE
 from shoal.core.settings.values import COMPLETED
+from shoal.core.tasks.status_causes import bad_page_of
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
-from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentState
+from shoal.model.deployments import DeploymentFailure, DeploymentHead, DeploymentPhase, DeploymentState
+from shoal.model.objects import Service
 
 
 def reports_on(view: SwarmView, deployment: DeploymentHead, names: Iterable[str], now_ns: int) -> list[ServiceReport]:
@@ -69,6 +72,29 @@ def present_reports(view: SwarmView, stack: str, now_ns: int) -> list[ServiceRep
         name = service.spec.name
         reports[name] = ServiceReporter(view, service, 0, now_ns, is_awaited=name in awaited).report_unwritten()
     return _with_blocked(reports)
+
+
+def awaits_other_services(view: SwarmView, service: Service, now_ns: int) -> bool:
+    """Whether a service's deployment has others that may still come to work. Those with a bad page wait themselves."""
+    deployment = last_deployment(view, stack_label(service.spec))
+    if deployment is None or deployment.state.phase != DeploymentPhase.WATCHING:
+        return False
+    reports = reports_on(view, deployment, deployment.state.watched, now_ns)
+    quiet_ns = _quiet_ns(deployment.state, reports, now_ns)
+    for report in reports:
+        other = view.service_named(report.name)
+        if other is None or other.id == service.id or any(map(bad_page_of, view.tasks_of_service(other.id))):
+            continue
+        has_time = quiet_ns < PROGRESS_DEADLINE.of(other.spec.labels)
+        is_starting = has_time and report.condition in (Condition.STARTING, Condition.QUEUED)
+        if is_starting or report.condition in (Condition.BUSY, Condition.AWAITING_PROMOTION):
+            return True
+    return False
+
+
+def _quiet_ns(state: DeploymentState, reports: Iterable[ServiceReport], now_ns: int) -> int:
+    """The deadlines count from the last progress of any service, since one may be waiting for another."""
+    return now_ns - max([state.phase_since_ns, *(report.moved_at_ns for report in reports)])
 
 
 def crashed_unwritten_servers(view: SwarmView, deployment: DeploymentHead, now_ns: int) -> list[str]:
@@ -134,8 +160,7 @@ def find_failure(
 ) -> DeploymentFailure | None:
     """Return why a deployment fails now, if it does. What can't undo it is judged last."""
     state = deployment.state
-    # the deadlines count from the last progress of any service, since one may be waiting for another
-    quiet_ns = now_ns - max([state.phase_since_ns, *(report.moved_at_ns for report in reports)])
+    quiet_ns = _quiet_ns(state, reports, now_ns)
 
     def among(*conditions: Condition) -> list[ServiceReport]:
         return [report for condition in conditions for report in reports if report.condition == condition]

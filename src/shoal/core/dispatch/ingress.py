@@ -50,6 +50,12 @@ def awaits_health(task: Task) -> bool:
     )
 
 
+def mesh_address(task: Task) -> str:
+    return next(
+        (each.addresses[0].partition("/")[0] for each in task.attachments if not each.driver and each.addresses), ""
+    )
+
+
 def prefers_near(service: Service) -> bool:
     """Whether nodes may keep a service's traffic near. A canary must get its share, wherever it runs."""
     return not BALANCING.is_set(service.spec.labels) and not is_canary_phase(service)

@@ -6,7 +6,7 @@ import base64
 import contextlib
 from collections.abc import Mapping, Sequence
 
-from shoal.core.dispatch.ingress import awaits_health, is_serving, prefers_near
+from shoal.core.dispatch.ingress import awaits_health, is_serving, mesh_address, prefers_near
 from shoal.core.dispatch.traffic import tasks_for_traffic
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import is_canary_phase
@@ -52,7 +52,7 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
         own = _options_of_release(address, routing, outdated.get(task.id))
         port = own.port or task.status.exposed_port or exposed
         return RouteTarget(
-            task_id=task.id, address=_mesh_address(task), port=port, weight=weights[task.id], protocol=own.protocol
+            task_id=task.id, address=mesh_address(task), port=port, weight=weights[task.id], protocol=own.protocol
         )
 
     # only the open ports of these get traffic, and other requests wait as if the task weren't there
@@ -88,7 +88,7 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
 
 
 def _serving(view: RouteView, service: Service) -> list[Task]:
-    tasks = (task for task in tasks_for_traffic(view, service.id) if is_serving(task) and _mesh_address(task))
+    tasks = (task for task in tasks_for_traffic(view, service.id) if is_serving(task) and mesh_address(task))
     return sorted(tasks, key=lambda task: task.id)
 
 
@@ -96,7 +96,7 @@ def _completed(view: RouteView, spec: ServiceSpec, step: RouteStep) -> RouteStep
     """Fill in what a step names: the tasks of an authentication service, or a page."""
     if isinstance(step, ForwardAuth) and (service := find_auth_service(view, spec, step.service)) is not None:
         tasks = _serving(view, service)[:MAX_AUTH_TASKS] if is_routed(service.spec.labels) else []
-        return replace(step, service_id=service.id, addresses=tuple(map(_mesh_address, tasks)))
+        return replace(step, service_id=service.id, addresses=tuple(map(mesh_address, tasks)))
     if isinstance(step, Maintenance) and (config := find_config(view, spec, step.config)) is not None:
         return replace(step, page=base64.b64encode(config.spec.data[:MAX_PAGE_BYTES]).decode())
     return step
@@ -107,12 +107,6 @@ def exposed_port(exposed_ports: Sequence[str]) -> int:
     numbers = {each.removesuffix("/tcp") for each in exposed_ports if "/" not in each.removesuffix("/tcp")}
     text = numbers.pop() if len(numbers) == 1 else ""
     return int(text) if text.isascii() and text.isdecimal() and len(text) <= 5 and 0 < int(text) < 1 << 16 else 0
-
-
-def _mesh_address(task: Task) -> str:
-    return next(
-        (each.addresses[0].partition("/")[0] for each in task.attachments if not each.driver and each.addresses), ""
-    )
 
 
 def _outdated(view: RouteView, service: Service, tasks: Sequence[Task]) -> dict[str, Mapping[str, str]]:

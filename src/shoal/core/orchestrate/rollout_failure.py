@@ -6,10 +6,11 @@ from shoal.core.orchestrate.phase import UNDER_WAY, UNPROMOTED, Event, accepts, 
 from shoal.core.orchestrate.trial import has_done_its_work, has_failed
 from shoal.core.orchestrate.update_context import RollbackTarget, UpdateContext
 from shoal.core.orchestrate.update_progress import MAX_SETBACKS, SlotProgress, Standing, UpdateProgress, places_of
+from shoal.core.routes.answers import bad_page_text
 from shoal.core.settings.service import PRIMARY, PROGRESS_DEADLINE
 from shoal.core.tasks.listening import CLOSED_PORT_REMEDY, is_at_former_port, resolved, waiting_message
 from shoal.core.tasks.reachability import is_down
-from shoal.core.tasks.status_causes import awaits_port
+from shoal.core.tasks.status_causes import awaits_port, bad_page_of
 from shoal.model.actions import Action, Replace
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Service, Task
@@ -54,6 +55,8 @@ def _failure_of(context: UpdateContext, slot: SlotProgress) -> Failure:
         return Failure(reason=reason, blamed=BlamedTask(id=task.id), error=task.status.err)
     if slot.standing != Standing.OVERDUE:
         return _because_of(task, "failed its readiness check", error=task.status.unready_because)
+    if (page := bad_page_of(task)) is not None:
+        return _because_of(task, bad_page_text(page))
     if is_at_former_port(task):
         ports = waiting_message(resolved(task.awaited_ports, task), task.status.listening_ports or ())
         return _because_of(task, f"{ports}: correct the port of its route")

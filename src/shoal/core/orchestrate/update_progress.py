@@ -14,15 +14,18 @@ from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.slots import Slot, age_key, has_ended_by_itself, has_no_place
 from shoal.core.orchestrate.trial import has_done_its_work, has_started
 from shoal.core.orchestrate.update_context import UpdateContext
+from shoal.core.routes.answers import patience_ns
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.settings.service import PRIMARY
 from shoal.core.tasks.listening import OPENING_NS, is_at_former_port
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.regular_exits import has_ended_as_usual
+from shoal.core.tasks.status_causes import bad_page_of
 from shoal.lib.units import SECOND_NS
 from shoal.model.base import Struct, replace
 from shoal.model.objects import Task
+from shoal.model.page_checks import BadPage
 from shoal.model.rollouts import Rollout, SlotKey, SlotTrial
 from shoal.model.specs import UpdateConfig
 from shoal.model.states import TaskState, Verdict
@@ -31,6 +34,8 @@ from shoal.model.states import TaskState, Verdict
 MAX_SETBACKS = 3
 # limits the size of a log entry; the deadlines of further slots begin when earlier trials have ended
 MAX_STORED_TRIALS = 2000
+# no change of this service shows that the others have passed
+OTHER_SERVICES_POLL_NS = SECOND_NS
 
 
 class Standing(Enum):
@@ -166,6 +171,9 @@ def _measure_slot(
         trial = _next_trial(context, before or replace(fresh, verdict=Verdict.PASSED), task, verdict)
     else:
         trial = replace(_next_trial(context, before or fresh, task, verdict), ready_at_ns=task.ready_since_ns)
+    if (page := bad_page_of(task)) is not None:
+        return _measure_bad_page(context, task, trial, page)
+    trial = replace(trial, bad_page_since_ns=0)
     if task.former_ports and is_at_former_port(task):
         # with stop-first, a mistyped port would keep the site down until the progress deadline
         given_up_ns = min(task.status.applied_at_ns + OPENING_NS, trial.waiting_since_ns + context.progress_deadline_ns)
@@ -178,6 +186,16 @@ def _measure_slot(
         task.ready_since_ns + context.config.monitor,
     )
     return SlotProgress(task=task, trial=trial, standing=_standing(context, trial, has_passed), due_ns=due_ns)
+
+
+def _measure_bad_page(context: UpdateContext, task: Task, trial: SlotTrial, page: BadPage) -> SlotProgress:
+    """Measure a slot whose task has started, but answers worse than an old one. It may need another new service."""
+    since_ns = 0 if context.lookups.awaits_other_services() else trial.bad_page_since_ns or context.now_ns
+    trial = replace(trial, waiting_since_ns=0, bad_page_since_ns=since_ns)
+    # the check of routes, too, would begin only after the monitoring period
+    limit_ns = watch_ns(context.config) + patience_ns(page.status, [context.service.spec])
+    standing = Standing.OVERDUE if since_ns and since_ns + limit_ns <= context.now_ns else Standing.BUSY
+    return SlotProgress(task=task, trial=trial, standing=standing, due_ns=(context.now_ns + OTHER_SERVICES_POLL_NS,))
 
 
 def _measure_untouched(context: UpdateContext, task: Task, verdict: Verdict, before: SlotTrial) -> SlotProgress:

@@ -27,6 +27,7 @@ from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.settings.service import DEPENDS_ON, PROGRESS_DEADLINE, READY
 from shoal.core.settings.values import COMPLETED, RUNNING
 from shoal.core.tasks.reachability import is_down
+from shoal.core.tasks.status_causes import bad_page_of
 from shoal.core.tasks.waits import (
     new_wait,
 )
@@ -89,7 +90,8 @@ def _wait_for(service: Service, other: Service, condition: str, view: SwarmView)
     if is_asleep(other):
         return None
     if condition == RUNNING:
-        if any(_runs(task, other, view) for task in _counted(service, other, view)):
+        # the service that waits may be the one that mends a bad page
+        if any(_runs(task, other, view) or bad_page_of(task) for task in _counted(service, other, view)):
             return None
         return new_wait(WaitKind.DEPENDENCY, other.spec.name, condition="to run")
     if _is_off(other) or any(map(_has_started, _counted(service, other, view))):

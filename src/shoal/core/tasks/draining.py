@@ -25,7 +25,8 @@ def drain_seconds(spec: ServiceSpec, task: Task) -> float:
 
     `spec` is that of the task's revision. It counts only if no manager has said what the service's setting is now.
     """
-    if not any(attachment.addresses for attachment in task.attachments):
+    # a task with a bad page has had no visitors, and may never close the connections of its check
+    if task.status.bad_page is not None or not any(attachment.addresses for attachment in task.attachments):
         return 0.0
     return (drain_time_ns(spec.labels) if task.drain_ns is None else task.drain_ns) / 1e9
 

@@ -104,7 +104,9 @@ def missing_ports(task: Task) -> frozenset[int]:
 def is_partly_open(task: Task, spec: ServiceSpec) -> bool:
     """Whether a starting task can answer some clients. A node reports its ports only after its checks have passed."""
     listening = task.status.listening_ports
-    if task.status.state != TaskState.STARTING or listening is None or task.status.unready_because:
+    if task.status.state != TaskState.STARTING or listening is None:
+        return False
+    if task.status.unready_because or task.status.bad_page is not None:
         return False
     published = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     # nobody watches the ports of other protocols

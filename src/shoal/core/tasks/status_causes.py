@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from shoal.model.containers.container import KILLED_BELOW_LIMIT, ExitStatus
-from shoal.model.objects import TaskStatus
-from shoal.model.states import TaskCause
+from shoal.model.objects import Task, TaskStatus
+from shoal.model.page_checks import BadPage
+from shoal.model.states import TaskCause, TaskState
 
 UNHEALTHY_TEXT = "dockerexec: unhealthy container"
 
@@ -16,6 +17,11 @@ def has_cause(status: TaskStatus, *causes: TaskCause) -> bool:
 def awaits_port(status: TaskStatus) -> bool:
     """Whether a task counts as starting because it doesn't listen on a port yet."""
     return has_cause(status, TaskCause.NOT_LISTENING, TaskCause.LISTENS_ELSEWHERE)
+
+
+def bad_page_of(task: Task) -> BadPage | None:
+    """Return the page that keeps a task from running. An ended task still has it in its status."""
+    return task.status.bad_page if task.status.state == TaskState.STARTING else None
 
 
 def exit_cause(exit_status: ExitStatus, is_unhealthy: bool) -> str:

@@ -12,11 +12,14 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from shoal.core.deployments.history import last_deployment
-from shoal.core.deployments.site_checks import Page, SiteRound, is_failure, is_refusal, pages_of
+from shoal.core.deployments.site_checks import SiteRound, pages_of
+from shoal.core.routes.answers import falls_short
+from shoal.core.routes.pages import Page
 from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.manager.background_work import Work
 from shoal.model.deployments import DeploymentHead, DeploymentPhase
+from shoal.model.page_checks import Standard
 from shoal.model.routes import RequestPage, SiteAnswer
 from shoal.store.view import View
 
@@ -36,7 +39,7 @@ class _Round:
 
     def is_open(self, page: Page) -> bool:
         answer = self.answers.get(page.address)
-        is_bad = answer is not None and (is_failure(answer) or is_refusal(page, answer))
+        is_bad = answer is not None and falls_short(answer, Standard.PAGE, is_guarded=page.is_guarded)
         return is_bad or page.address not in self.answers
 
 

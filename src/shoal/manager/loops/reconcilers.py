@@ -153,6 +153,13 @@ def _awaits_dependency(view: View, service: Service, now_ns: int) -> bool:
     return bool(what_is_waited_for(service, view)) or health_wait(service, view).until_ns > now_ns
 
 
+def _awaits_other_services(view: View, service: Service, now_ns: int) -> bool:
+    # a swarm without stacks never needs this code
+    from shoal.core.deployments.verdict import awaits_other_services
+
+    return awaits_other_services(view, service, now_ns)
+
+
 def _is_waiting(view: View, service_id: str, now_ns: int) -> bool:
     service = view.service(service_id)
     if service is None:
@@ -196,7 +203,7 @@ def _is_progress(change: Change) -> bool:
     return (
         any(old.status.state < mark <= new.status.state for mark in _MARKS)
         or awaits_health(new) > awaits_health(old)
-        or old.status.listening_ports != new.status.listening_ports
+        or (old.status.listening_ports, old.status.bad_page) != (new.status.listening_ports, new.status.bad_page)
         or (
             new.status.state <= TaskState.PENDING
             and old.status != new.status
@@ -323,6 +330,7 @@ def _plan_tasks(
             revision=partial(view.revision, service.id),
             fits_instead=has_capacity,
             waits_for_lost_node=partial(waits_for_lost_node, view),
+            awaits_other_services=cache(partial(_awaits_other_services, view, service, now_ns)),
         )
         result = plan(service, tasks, nodes, view.revision_of, now_ns, new_id, lookups, crowded_out, waits)
         if result.actions:

@@ -1,14 +1,17 @@
-"""Requests a page through this node's own gateway, as a visitor would."""
+"""Requests a page as a visitor would: through this node's own gateway, or from a task itself."""
 
 from __future__ import annotations
 
 import asyncio
+import socket
 from contextlib import suppress
 from http import HTTPStatus
+from typing import Any
 
 import aiohttp
 from yarl import URL
 
+from shoal.model.page_checks import TaskRequest
 from shoal.model.routes import HTTPS_PORT, SiteAnswer
 
 USER_AGENT = "Shoal deployment check"
@@ -16,28 +19,65 @@ CONNECT_SECONDS, ANSWER_SECONDS = 3.0, 10.0
 # An application logs an error if its client leaves early. But a body may be a stream that never ends.
 BODY_SECONDS = 0.05
 MAX_HEADER_BYTES = 1 << 16
+MAX_HEADERS = 500
+_HEADERS = {"user-agent": USER_AGENT, "accept": "text/html,*/*"}
+# what the gateway adds to the leader's request
+_FORWARDED = {"x-forwarded-for": "127.0.0.1", "x-real-ip": "127.0.0.1", "x-forwarded-proto": "https"}
+# each side of HTTP/2 begins with a frame of this type (RFC 9113, section 3.4)
+_SETTINGS = b"\x04"
+_HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes(3) + _SETTINGS + bytes(5)
 
 
 async def request_page(host: str, path: str, port: int = HTTPS_PORT) -> SiteAnswer | None:
     """Return None if the gateway itself fails, which says nothing about the site."""
-    timeout = aiohttp.ClientTimeout(total=ANSWER_SECONDS, connect=CONNECT_SECONDS)
-    headers = {"Host": host, "User-Agent": USER_AGENT, "Accept": "text/html,*/*"}
-    url = URL(f"https://127.0.0.1:{port}{path}", encoded=True)
     try:
-        async with (
-            aiohttp.ClientSession(timeout=timeout, max_field_size=MAX_HEADER_BYTES, auto_decompress=False) as session,
-            # the certificate may not have been issued yet, and the connection never leaves the host
-            session.get(url, headers=headers, ssl=False, server_hostname=host, allow_redirects=False) as response,
-        ):
-            await _skip_body(response)
-            is_maintenance = response.status == HTTPStatus.SERVICE_UNAVAILABLE and "Retry-After" in response.headers
-            return SiteAnswer(status=response.status, is_maintenance=is_maintenance)
+        return await _get(f"https://127.0.0.1:{port}{path}", host, {})
     except aiohttp.ConnectionTimeoutError:
         return None
     except (TimeoutError, aiohttp.ServerDisconnectedError):
         return SiteAnswer(status=0)
     except (aiohttp.ClientError, OSError):
         return None
+
+
+async def request_task(request: TaskRequest, channel: socket.socket) -> SiteAnswer:
+    """`channel`: an unconnected socket of the namespace from which the task is reached. Only HTTP is an answer."""
+    headers = _FORWARDED | {"x-forwarded-host": request.host} | request.headers
+    url = f"{request.protocol}://{request.address}:{request.port}{request.path}"
+    try:
+        if request.protocol == "h2c":
+            return await _greet_in_http2(request, channel)
+        return await _get(url, request.host, headers, socket_factory=lambda _address: channel)
+    except (aiohttp.ClientError, OSError):
+        return SiteAnswer(status=0)
+
+
+async def _get(url: str, host: str, headers: dict[str, str], **connecting: Any) -> SiteAnswer:
+    session = aiohttp.ClientSession(
+        # the certificate may not have been issued yet, and no authority vouches for the address of a task
+        connector=aiohttp.TCPConnector(ssl=False, **connecting),
+        timeout=aiohttp.ClientTimeout(total=ANSWER_SECONDS, connect=CONNECT_SECONDS),
+        headers={name: value for name, value in (_HEADERS | {"host": host} | headers).items() if value},
+        max_field_size=MAX_HEADER_BYTES,
+        max_headers=MAX_HEADERS,
+        auto_decompress=False,
+    )
+    name = host if url.startswith("https:") else None
+    async with session, session.get(URL(url, encoded=True), server_hostname=name, allow_redirects=False) as response:
+        await _skip_body(response)
+        is_maintenance = response.status == HTTPStatus.SERVICE_UNAVAILABLE and "Retry-After" in response.headers
+        return SiteAnswer(status=response.status, is_maintenance=is_maintenance)
+
+
+async def _greet_in_http2(request: TaskRequest, channel: socket.socket) -> SiteAnswer:
+    """Only find out whether the port speaks it, since a server for gRPC has no pages."""
+    loop = asyncio.get_running_loop()
+    channel.setblocking(False)
+    async with asyncio.timeout(ANSWER_SECONDS):
+        await loop.sock_connect(channel, (request.address, request.port))
+        await loop.sock_sendall(channel, _HTTP2_PREFACE)
+        frame = await loop.sock_recv(channel, MAX_HEADER_BYTES)
+    return SiteAnswer(status=HTTPStatus.OK.value if frame[3:4] == _SETTINGS else 0)
 
 
 async def _skip_body(response: aiohttp.ClientResponse) -> None:
