@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from shoal.core.settings.service import is_routed
-from shoal.core.tasks.draining import STREAM_SECONDS, any_active, drain_seconds, is_stream
+from shoal.core.tasks.draining import any_active, drain_seconds
 from shoal.errors import ShoalError
 from shoal.model.netstate import Connection
 from shoal.model.objects import Task
@@ -31,7 +31,6 @@ async def drain(
         return
     loop = asyncio.get_running_loop()
     quiet, began_at = 0, loop.time()
-    first: tuple[Connection, ...] | None = None
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds) as limit:
             while quiet < QUIET_LOOKS:
@@ -40,10 +39,6 @@ async def drain(
                 except ShoalError as error:
                     _log.warning("stopping a task without draining it", task=task().id, reason=error.message)
                     return
-                first = connections if first is None else first
-                lasted_seconds = loop.time() - began_at
-                if task().ends_streams_early and lasted_seconds >= STREAM_SECONDS:
-                    connections = tuple(each for each in connections if not is_stream(each, first, lasted_seconds))
                 quiet = 0 if any_active(connections, has_routes=is_routed(spec.labels)) else quiet + 1
                 if quiet < QUIET_LOOKS:
                     limit.reschedule(began_at + drain_seconds(spec, task()))

@@ -167,7 +167,7 @@ class TaskRunner:
             self.task = replace(self.task, keeps_volumes=sent.keeps_volumes)
             self._volumes.wake()
         if sent.drain_ns is not None:
-            self.task = replace(self.task, drain_ns=sent.drain_ns, ends_streams_early=sent.ends_streams_early)
+            self.task = replace(self.task, drain_ns=sent.drain_ns)
 
     async def run(self) -> None:
         """Run the task to its end; returns after it has ended and its network is removed."""

@@ -359,10 +359,6 @@ class Connection(Struct):
     received_bytes: int = 0
     # if it comes from a node's gateway: that end's port; else 0
     gateway_port: int = 0
-    # those with data
-    received_segments: int = 0
-    # what the container has written, and its client has no room for yet
-    unsent_bytes: int = 0
 
 
 class GatewayNetwork(Struct):

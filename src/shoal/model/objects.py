@@ -466,7 +466,7 @@ class Task(Struct, tag="task"):
     is_leaving: bool = False
     # only as sent to its node: how long it may drain according to its service's current spec; None: unknown
     drain_ns: int | None = None
-    ends_streams_early: bool = False  # only as sent to its node: it stops, and visitors have no other task
+    ends_streams_early: bool = False  # unused, but stored tasks have it
     follows_compose: bool = False  # only as sent to its node: see core/tasks/as_in_compose.py
     keeps_volumes: bool | None = None  # likewise: see core/data/volumes/keeping.py
     page_comparisons: tuple[PageComparison, ...] = ()  # likewise: see core/dispatch/page_comparisons.py

@@ -35,6 +35,7 @@ class HttpRoute(Struct):
     `ignored_paths`: their requests don't count for scaling, and get 200 while the service `is_asleep`.
     `is_text_prefix`: `/api` also gets `/apis`, as in Traefik. `hsts`: the value of that header.
     `affinity`, `prefers_near`: see `IngressPort`; of the affinities, routes know only prefer-local.
+    `ends_streams`: requests wait until its last tasks have stopped, so event streams must not hold these up.
     """
 
     host: str
@@ -54,6 +55,7 @@ class HttpRoute(Struct):
     compresses: bool = False
     affinity: str = "random"
     prefers_near: bool = False
+    ends_streams: bool = False
 
     @property
     def address(self) -> str:

@@ -212,11 +212,12 @@ class Kernel(FakeNetwork):
             self._tables.pop(update.overlay.network_id, None)
 
     async def connections(self, task_id: str) -> tuple[Connection, ...]:
+        ends_streams = any(route.ends_streams for route in self.gateway.routes.values())
         for run in self._engine.runs.values():
             if run.task_id == task_id and "BUSY=yes" in run.config.env:
                 run.drain = run.drain or (PROCESS.get(), self._loop.now)
                 return (Connection(since_sent_ms=0, since_received_ms=0),)
-            if run.task_id == task_id and "STREAMS=yes" in run.config.env:
+            if run.task_id == task_id and "STREAMS=yes" in run.config.env and not ends_streams:
                 return (Connection(since_sent_ms=0, since_received_ms=9000, gateway_port=40_000),)
         return ()
 

@@ -18,7 +18,7 @@ from shoal.core.routes.options import RouteOptions
 from shoal.core.routes.references import find_auth_service, served_routing
 from shoal.core.routes.view import RouteView, find_config, find_secret
 from shoal.core.services.defaults import is_asleep
-from shoal.core.settings.service import AUTOSCALE_IGNORE, BALANCING, drain_time_ns, is_routed
+from shoal.core.settings.service import AUTOSCALE_IGNORE, BALANCING, DRAIN, drain_time_ns, is_routed
 from shoal.errors import InvalidArgument
 from shoal.lib.user_text import as_utf8
 from shoal.model.base import replace
@@ -82,6 +82,7 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
             compresses=options.compresses,
             affinity=BALANCING.of(service.spec.labels),
             prefers_near=prefers_near(service),
+            ends_streams=is_draining and not DRAIN.is_set(service.spec.labels),
         )
         for address, options in routing.routes.items()
     )

@@ -4,20 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.settings.service import DRAIN, HTTPS_PROTOCOL, drain_time_ns, is_routed
+from shoal.core.settings.service import drain_time_ns
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
 from shoal.model.netstate import Connection
 from shoal.model.objects import Service, Task
 from shoal.model.routes import WEBSOCKET_SOURCE_PORTS
 from shoal.model.specs import ServiceSpec
-from shoal.model.states import TaskState
 
 # a connection kept open between requests gives no hint whether it will be used again
 IDLE_MS = 500
-# while nobody else serves, how long a stream holds its task, and the rate above which it is a download
-STREAM_SECONDS = 3.0
-MAX_STREAM_BYTES_PER_SECOND = 500
 
 
 def drain_seconds(spec: ServiceSpec, task: Task) -> float:
@@ -34,18 +30,7 @@ def drain_seconds(spec: ServiceSpec, task: Task) -> float:
 def with_current_drain(view: SwarmView, task: Task) -> Task:
     """Return a task as its node needs it: a changed label replaces no task, so the revision may be outdated."""
     service = view.service(task.service_id)
-    if service is None:
-        return task
-    labels = service.spec.labels
-    # only with plain HTTP/1.1 does a connection have one request at a time, and show whether that has its answer
-    has_default_drain = is_routed(labels) and not DRAIN.is_set(labels) and HTTPS_PROTOCOL.of(labels) == "http"
-    is_stopping = not task.is_wanted and task.status.state == TaskState.RUNNING
-    ends_streams = has_default_drain and is_stopping and not _has_working_task(view, service)
-    return replace(task, drain_ns=drain_time_ns(labels), ends_streams_early=ends_streams)
-
-
-def _has_working_task(view: SwarmView, service: Service) -> bool:
-    return any(task.is_ready and task.is_wanted and not task.withheld for task in view.tasks_of_service(service.id))
+    return task if service is None else replace(task, drain_ns=drain_time_ns(service.spec.labels))
 
 
 def has_drain_changed(old: object, new: object) -> bool:
@@ -76,19 +61,3 @@ def any_active(connections: Iterable[Connection], *, has_routes: bool = False) -
         each.gateway_port not in WEBSOCKET_SOURCE_PORTS if has_routes and each.gateway_port else is_active(each)
         for each in connections
     )
-
-
-def is_stream(connection: Connection, earlier: Iterable[Connection], lasted_seconds: float) -> bool:
-    """Whether a gateway's connection has a response that has begun, and only trickles, as events do.
-
-    `earlier`: the task's connections so many seconds ago. A request without an answer is no stream, nor is a download.
-    """
-    before = next((each for each in earlier if each.gateway_port == connection.gateway_port), None)
-    if not connection.gateway_port or before is None or connection.unsent_bytes:
-        return False
-    # Within one tick of the kernel's clock, what was sent may have been the answer to an earlier request.
-    is_only_request = connection.received_segments == 1 and connection.acknowledged_bytes > 1
-    has_begun = is_only_request or connection.since_sent_ms < connection.since_received_ms
-    is_request_complete = connection.received_bytes == before.received_bytes
-    sent_bytes = connection.acknowledged_bytes - before.acknowledged_bytes
-    return has_begun and is_request_complete and sent_bytes <= MAX_STREAM_BYTES_PER_SECOND * lasted_seconds

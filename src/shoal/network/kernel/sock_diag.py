@@ -28,9 +28,8 @@ _MAPPED = bytes(10) + b"\xff\xff"
 _FOUND_BYTES = 72
 # idiag_rqueue
 _QUEUED = struct.Struct("=56xI")
-# struct tcp_info: last_data_sent and last_data_recv in milliseconds, bytes_acked and bytes_received, then
-# notsent_bytes and data_segs_in (since Linux 4.6)
-_INFO = struct.Struct("=44xI4xI64xQQ8xI4xI")
+# struct tcp_info: last_data_sent and last_data_recv in milliseconds, bytes_acked and bytes_received
+_INFO = struct.Struct("=44xI4xI64xQQ")
 
 
 def inbound(channel: Socket, gateways: Collection[IPv4Network] = ()) -> tuple[Connection, ...]:
@@ -53,14 +52,12 @@ def inbound(channel: Socket, gateways: Collection[IPv4Network] = ()) -> tuple[Co
             info = values.get(INFO, b"")
             if len(info) < _INFO.size:
                 continue
-            sent_ms, received_ms, acknowledged, received, unsent, received_segments = _INFO.unpack_from(info)
+            sent_ms, received_ms, acknowledged, received = _INFO.unpack_from(info)
             connection = Connection(
                 since_sent_ms=sent_ms,
                 since_received_ms=received_ms,
                 acknowledged_bytes=acknowledged,
                 received_bytes=received,
-                received_segments=received_segments,
-                unsent_bytes=unsent,
                 gateway_port=peer_port if peer is not None and any(peer in each for each in gateways) else 0,
             )
             open_.append((port, connection))

@@ -15,6 +15,7 @@ from shoal.network.routes.supervisor import CHROOT_DIRECTORY
 ADMIN_SOCKET = "admin.sock"
 CERTIFICATE_LIST = "certificates.list"
 TIMED_TABLE, ODD_TABLE = "timed", "odd"
+STREAMS_TABLE = "streams"
 SCRIPT_FILE = "actions.lua"
 # gets an entry when the process must ask its clients to connect again
 RETIRED_MAP = "retired.map"
@@ -187,6 +188,9 @@ unless {{ status ge 500 }} || {{ var(txn.took) -m int ge {always_sampled_millise
   # these statuses describe the request, such as a scanner's
   http-response track-sc2 var(txn.backend) table {odd_table} if {{ status 501 505 }}
   http-response sc-inc-gpc(0,2) if {{ status 501 505 }}
+  # an event stream is counted instead of timed, since HAProxy 2 tracks only three things for a request
+  http-response set-var-fmt(txn.stream) %b/%s if {{ res.hdr(content-type) -i -m beg text/event-stream }}
+  http-response track-sc1 var(txn.stream) table {streams_table} if {{ var(txn.stream) -m found }}
   # a busy gateway times only a sample of its responses
   http-response allow if {{ rand(32) gt 0 }} {{ fe_req_rate ge 100 }}
   http-response track-sc1 var(txn.backend) table {timed_table} if {{ var(txn.took) -m int ge 0 }}
@@ -226,6 +230,12 @@ backend {odd_table} from base
   timeout connect 1s
   timeout server 1s
   stick-table type string len 16 size 1m store gpc(3)
+
+# for each server: its open event streams
+backend {streams_table} from base
+  timeout connect 1s
+  timeout server 1s
+  stick-table type string len 160 size 1m expire 1m store conn_cur
 
 # for each route: the timed responses, the slow ones among them, and the sum of their milliseconds
 backend {timed_table} from base
@@ -328,6 +338,7 @@ def render_fixed_part(
         odd_table=ODD_TABLE,
         access_line=_ACCESS_LINE + _MEASUREMENT,
         unanswered_line=_UNANSWERED_LINE + _MEASUREMENT,
+        streams_table=STREAMS_TABLE,
         unanswered_label=UNANSWERED_LABEL,
         hops="".join(_hop_rule(number) for number in range(1, MAX_PROXY_HOPS + 1)),
     )

@@ -41,6 +41,8 @@ PROMPT_SECONDS = 1.5
 WATCH_SECONDS = 5.0
 TRAFFIC_SECONDS = 5.0
 LOAD_SECONDS = 2.0
+# while requests wait for the successor of a task: how long its event streams may go on, and how often that is checked
+STREAM_SECONDS, STREAM_POLL_SECONDS = 3.0, 0.25
 
 
 class GatewayHost(Protocol):
@@ -78,6 +80,8 @@ class Gateway:
         self._spilling: asyncio.Task[None] | None = None
         self._watching: asyncio.Task[None] | None = None
         self._work: asyncio.Task[None] | None = None
+        # by the ids of services
+        self._stream_endings: dict[str, asyncio.Task[None]] = {}
         self._notices = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
 
     async def start(self) -> None:
@@ -103,6 +107,7 @@ class Gateway:
         """Serve a state. Returns when it does, or soon if the proxy is slow, or at once if it is failing."""
         is_behind = self._is_failing or not self._settled.is_set()
         self._wanted = state
+        self._begin_stream_endings(state)
         self._settled.clear()
         self._changed.set()
         if not is_behind:
@@ -139,7 +144,7 @@ class Gateway:
 
     async def close(self, remove: bool) -> None:
         """Stop. `remove`: end the processes, too."""
-        await cancel_and_wait(self._work, self._watching, self._spilling)
+        await cancel_and_wait(self._work, self._watching, self._spilling, *self._stream_endings.values())
         self._settled.set()
         asyncio.get_running_loop().remove_reader(self._notices.fileno())
         self._notices.close()
@@ -184,6 +189,19 @@ class Gateway:
                 backoff.reset()
             if not self._changed.is_set():
                 self._settled.set()
+
+    def _begin_stream_endings(self, state: GatewayState) -> None:
+        service_ids = {route.service_id for route in state.routes.values() if route.ends_streams}
+        for service_id in self._stream_endings.keys() - service_ids:
+            self._stream_endings.pop(service_id).cancel()
+        for service_id in service_ids - self._stream_endings.keys():
+            self._stream_endings[service_id] = asyncio.create_task(self._end_streams(service_id), name="event streams")
+
+    async def _end_streams(self, service_id: str) -> None:
+        await asyncio.sleep(STREAM_SECONDS)
+        while True:
+            await self._run(lambda: self._proxies.end_streams((service_id,)))
+            await asyncio.sleep(STREAM_POLL_SECONDS)
 
     async def _avoid_hanging(self) -> None:
         while True:

@@ -20,7 +20,7 @@ from shoal.model.routes import GatewayState, RouteTraffic
 from shoal.network.routes import commands, configuration, layout, processes
 from shoal.network.routes.admin_socket import AdminSocket, CommandRefused, connected
 from shoal.network.routes.commands import Command
-from shoal.network.routes.configuration import ODD_TABLE, TIMED_TABLE
+from shoal.network.routes.configuration import ODD_TABLE, STREAMS_TABLE, TIMED_TABLE
 from shoal.network.routes.layout import NOTES_MAP, ROUTES_MAP, Layout, Slots
 from shoal.network.routes.supervisor import CHROOT_DIRECTORY, CONFIGURATION_FILES
 from shoal.network.routes.traffic import (
@@ -187,6 +187,20 @@ class Generation:
                 admin.run(commands.deletion_of(name))
                 del servers[name]
         self._actual = replace(self._actual, servers=servers)
+
+    def end_streams(self, service_ids: Collection[str]) -> None:
+        """End the event streams of these services' stopping tasks, once a task has no other response left."""
+        options, routes = self._actual.maps.get(layout.OPTIONS_MAP, {}), self._actual.maps.get(ROUTES_MAP, {})
+        values = [value for value in routes.values() if value.split(":")[3] in service_ids]
+        backends = [backend for value in values for backend in backends_of(value, options)]
+        with connected(self.directory) as admin:
+            # in this order, a stream that ends in between can't make another response pass for one
+            rows = rows_by_backend(admin.request(f"show stat {backend} 4 -1") for backend in backends)
+            streams = entries_by_backend(admin.request(f"show table {STREAMS_TABLE}"))
+            for name, row in ((f"{backend}/{row['svname']}", row) for backend in rows for row in rows[backend]):
+                is_stopping = name in self._actual.servers and not self._actual.servers[name].is_enabled
+                if is_stopping and name in streams and int(streams[name]["conn_cur"]) >= int(row["scur"]):
+                    admin.request(f"shutdown sessions server {name}")
 
     def is_up_to_date(self) -> bool:
         """Whether the process is the one that has got the last change. Deletes servers that have become unused."""

@@ -135,6 +135,12 @@ class Proxies:
                         found[each.address] = replace(now, **sums)
         return list(found.values())
 
+    def end_streams(self, service_ids: Collection[str]) -> None:
+        for each in self._generations:
+            # a process that doesn't answer is replaced elsewhere
+            with contextlib.suppress(OSError):
+                each.end_streams(service_ids)
+
     def remove(self) -> None:
         """End everything, and free the ports."""
         for each in list(self._generations):

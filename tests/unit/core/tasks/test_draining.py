@@ -4,9 +4,8 @@ import pytest
 
 from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.core.settings.service import check_labels
-from shoal.core.tasks.draining import any_active, drain_seconds, is_stream, with_current_drain
+from shoal.core.tasks.draining import any_active, drain_seconds, with_current_drain
 from shoal.errors import InvalidArgument
-from shoal.model.base import replace
 from shoal.model.netstate import Connection
 from shoal.model.objects import NetworkAttachment, Revision, Service, Task, TaskStatus, revision_id
 from shoal.model.specs import ServiceSpec
@@ -75,25 +74,3 @@ def test_how_long() -> None:
     assert drain_seconds(ServiceSpec(), Task(id="t", service_id="s", spec_version=1)) == 0.0
     with pytest.raises(InvalidArgument, match=r'shoal\.drain: "soon" is not a duration'):
         check_labels({"shoal.drain": "soon"})
-
-
-EVENTS = Connection(
-    since_sent_ms=900, since_received_ms=60_000, acknowledged_bytes=500, received_bytes=300, gateway_port=40_000
-)
-
-
-@pytest.mark.parametrize(
-    ("changes", "is_one"),
-    [
-        pytest.param({"acknowledged_bytes": 900}, True, id="events"),
-        pytest.param({"since_sent_ms": 60_000, "received_segments": 1}, True, id="only headers so far"),
-        pytest.param({"since_sent_ms": 60_000, "received_segments": 2}, False, id="a request right after an answer"),
-        pytest.param({"since_sent_ms": 70_000}, False, id="a request without an answer"),
-        pytest.param({"acknowledged_bytes": 900_000}, False, id="a download"),
-        pytest.param({"unsent_bytes": 900_000}, False, id="a download that waits for its client"),
-        pytest.param({"received_bytes": 9_000}, False, id="an upload that is told of its progress"),
-        pytest.param({"gateway_port": 40_001}, False, id="a later connection"),
-    ],
-)
-def test_what_is_a_stream(changes: dict, is_one: bool) -> None:
-    assert is_stream(replace(EVENTS, **changes), [EVENTS], 3.0) == is_one
