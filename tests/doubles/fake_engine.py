@@ -425,9 +425,9 @@ class FakeEngine:
         self._news.set()
         self._news = asyncio.Event()
 
-    async def stop(self, container: str, timeout_seconds: float | None = None, signal: str | None = None) -> None:
+    async def stop(self, container: str, timeout_seconds: float | None = None, signal=None, overtime=None) -> None:
         """Stop a container immediately."""
-        del timeout_seconds, signal
+        del timeout_seconds, signal, overtime
         if self.get(container).state.status == "running":
             self.finish(container, 0)
 

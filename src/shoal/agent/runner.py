@@ -22,6 +22,7 @@ from shoal.agent.page_check import PageCheck
 from shoal.agent.stamps import Writer
 from shoal.agent.task_checks import TaskChecks
 from shoal.agent.task_sandbox import as_host_ports, confined_if_rehearsed, mesh_of, sandbox_request, with_service_names
+from shoal.agent.task_stop import stop_container
 from shoal.agent.volumes import image_files
 from shoal.agent.volumes.anonymous import AnonymousVolumes
 from shoal.agent.volumes.expected import ExpectedData
@@ -42,7 +43,7 @@ from shoal.core.standalone.network import port_conflict
 from shoal.core.status.failed_tasks import failing_output
 from shoal.core.tasks.container_config import container_config, task_name
 from shoal.core.tasks.state_machine import Detail, Instruction, TaskEvent, advance, decide
-from shoal.core.tasks.status_causes import exit_cause, exit_text, killed_text
+from shoal.core.tasks.status_causes import exit_cause, exit_text
 from shoal.core.tasks.waits import (
     wait_message,
 )
@@ -166,6 +167,7 @@ class TaskRunner:
         if sent.keeps_volumes is not None:
             self.task = replace(self.task, keeps_volumes=sent.keeps_volumes)
             self._volumes.wake()
+        self.task = replace(self.task, job_time_ns=sent.job_time_ns)
         if sent.drain_ns is not None:
             self.task = replace(self.task, drain_ns=sent.drain_ns)
 
@@ -419,17 +421,7 @@ class TaskRunner:
         container = self._find_container()
         detail = Detail()
         if container is not None:
-            detail = Detail(container=ContainerStatus(container_id=container.id))
-            if container.state.status == RunStatus.RUNNING:
-                await self.drain()
-                # it may have been removed in the meantime (`docker rm --force`), which also means it has stopped
-                with contextlib.suppress(NotFound):
-                    killed_after_seconds = await self._parts.engine.stop(container.id)
-                    exit_status = await self._parts.engine.wait(container.id)
-                    code = exit_status.code if exit_status.code is not None else -1
-                    detail = Detail(container=ContainerStatus(container_id=container.id, exit_code=code))
-                    if killed_after_seconds:
-                        detail = replace(detail, err=killed_text(killed_after_seconds), cause=TaskCause.OUT_OF_GRACE)
+            detail = await stop_container(self._parts, self.revision.spec, container, lambda: self.task, self._set)
         await self._end_writing(container)
         self._advance(TaskEvent.STOPPED, replace(detail, health_output=self.status.health_output))
 

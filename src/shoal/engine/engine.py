@@ -41,7 +41,7 @@ from shoal.engine.pressure.watch import PressureWatch
 from shoal.engine.project_files.carried_ledgers import CarriedLedgers
 from shoal.engine.project_files.filled_mount import FilledMount
 from shoal.engine.project_files.staging import discard_all_staged
-from shoal.engine.protocol import Images
+from shoal.engine.protocol import Images, Overtime
 from shoal.engine.runs import ContainerRuns, WillRestart
 from shoal.engine.runtime.apparmor import with_apparmor
 from shoal.engine.runtime.cdi import device_names
@@ -65,6 +65,7 @@ from shoal.engine.runtime.root.bind_sources import foreign_sources, prepare_bind
 from shoal.engine.runtime.root.socket_mounts import renew_socket_mounts
 from shoal.engine.runtime.start_errors import start_error_text
 from shoal.engine.signals import SIGKILL, parse_signal
+from shoal.engine.stopping import signal_and_wait
 from shoal.engine.streams.containers import ContainerStreams
 from shoal.engine.streams.execs import Execs
 from shoal.engine.volumes.local_volumes import LocalVolumes
@@ -458,31 +459,30 @@ class RuncEngine:
                 return health
             await live.news.wait()
 
-    async def stop(self, container: str, timeout_seconds: float | None = None, signal: str | None = None) -> float:
-        """Send the stop signal, then SIGKILL after `timeout_seconds` (default: the container's own, else 10), and
-        wait. Returns those seconds if they have run out, otherwise 0.
-        """
+    async def stop(
+        self,
+        container: str,
+        timeout_seconds: float | None = None,
+        signal: str | None = None,
+        overtime: Overtime | None = None,
+    ) -> float:
+        """See `Engine.stop`."""
         live = self._live.find(container)
         if live.container.state.status != RunStatus.RUNNING:
             return 0
-        config = live.container.config
         number = parse_signal(signal or stop_signal_of(self.local_images, live.container))
-        grace_seconds = timeout_seconds if timeout_seconds is not None else config.stop_timeout_seconds
+        grace_seconds = timeout_seconds if timeout_seconds is not None else live.container.config.stop_timeout_seconds
         grace_seconds = self._layout.defaults.stop_seconds if grace_seconds is None else grace_seconds
         if number == SIGKILL:
             await self._kill_and_wait(live)
             return 0
-        await self._send_signal(live, number)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(None if grace_seconds < 0 else grace_seconds):
-                await live.ended.wait()
+        waited = await signal_and_wait(live, number, grace_seconds, lambda: self._send_signal(live, number), overtime)
+        if waited is None:
             await _wait_for_plugins(live)
             return 0
-        _log.info(
-            "container killed", container_id=live.container.id, reason=f"still running {grace_seconds:g} s after signal"
-        )
+        _log.info("container killed", container_id=live.container.id, reason=f"still running {waited:g} s after signal")
         await self._kill_and_wait(live)
-        return grace_seconds
+        return waited
 
     async def kill(self, container: str, signal: str = "SIGKILL") -> None:
         """Send a signal to the container's main process; SIGKILL also waits for its exit.

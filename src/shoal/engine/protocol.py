@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -42,6 +42,8 @@ from shoal.model.volumes.stamps import Directory, LocalStamp
 
 if TYPE_CHECKING:
     from aiohttp import BaseConnector
+
+Overtime = Callable[[], Awaitable[None]]
 
 
 class RegistryCredentials(Struct):
@@ -522,9 +524,17 @@ class Engine(Protocol):
     async def wait_for_health(self, container: str, wanted: frozenset[HealthStatus]) -> Health | None:
         """Wait until the health status is one of `wanted`. Returns None without a health check, or after the exit."""
 
-    async def stop(self, container: str, timeout_seconds: float | None = None, signal: str | None = None) -> float:
+    async def stop(
+        self,
+        container: str,
+        timeout_seconds: float | None = None,
+        signal: str | None = None,
+        overtime: Overtime | None = None,
+    ) -> float:
         """Send the stop signal, then SIGKILL after `timeout_seconds` (default: the container's own, else 10), and
         wait. Returns those seconds if they have run out, otherwise 0.
+
+        If the program still handles the signal by then, it is killed only when `overtime` has returned.
         """
 
     async def kill(self, container: str, signal: str = "SIGKILL") -> None:

@@ -469,6 +469,7 @@ class Task(Struct, tag="task"):
     ends_streams_early: bool = False  # unused, but stored tasks have it
     follows_compose: bool = False  # only as sent to its node: see core/tasks/as_in_compose.py
     keeps_volumes: bool | None = None  # likewise: see core/data/volumes/keeping.py
+    job_time_ns: int = 0  # likewise: see core/dispatch/job_time.py
     page_comparisons: tuple[PageComparison, ...] = ()  # likewise: see core/dispatch/page_comparisons.py
     # likewise: what its node enters into its status
     hostname: str = ""

@@ -83,6 +83,8 @@ class TaskCause(StrEnum):
     KILLED_BELOW_LIMIT = "killed-below-limit"
     # it was told to stop, and was killed at the end of its grace period
     OUT_OF_GRACE = "out-of-grace"
+    # it is past its usual grace period, and may go on; see core/dispatch/job_time.py
+    FINISHING = "finishing"
     MISSING_BIND_SOURCE = "missing-bind-source"
     NOT_LISTENING = "not-listening"
     # it has opened other ports than those that are awaited

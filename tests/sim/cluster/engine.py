@@ -149,7 +149,7 @@ class SimulatedEngine(FakeEngine):
         sick = Health(status=HealthStatus.UNHEALTHY, failing_streak=3, log=log)
         self.set_health(run.container_id, sick if is_sick else Health(status=HealthStatus.HEALTHY))
 
-    async def stop(self, container: str, timeout_seconds: float | None = None, signal: str | None = None) -> float:
+    async def stop(self, container: str, timeout_seconds: float | None = None, signal=None, overtime=None) -> float:
         record = self.get(container)
         run = self.runs.get(record.id)
         if run is None:
@@ -162,6 +162,13 @@ class SimulatedEngine(FakeEngine):
         limits = (timeout_seconds, record.config.stop_timeout_seconds, DEFAULT_GRACE_SECONDS)
         grace_seconds = next(each for each in limits if each is not None)
         await asyncio.wait({self._ends[record.id]}, timeout=grace_seconds)
+        if not run.end and overtime is not None and "HANDLES_SIGNAL=yes" in record.config.env:
+            extra = asyncio.ensure_future(overtime())
+            try:
+                await asyncio.wait({self._ends[record.id], extra}, return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                extra.cancel()
+            grace_seconds = round(self._loop.now - run.told_at)
         if run.end:
             return 0
         self.finish(record.id, KILLED)

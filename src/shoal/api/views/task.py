@@ -11,6 +11,7 @@ from shoal.api.views.network import attached_network_view
 from shoal.api.views.service import iteration_view, port_view, task_spec_view
 from shoal.api.views.shared import as_json, meta_view, time_text
 from shoal.core.networks.kinds import PREDEFINED
+from shoal.core.tasks.finishing import is_finishing
 from shoal.lib.json_types import Json
 from shoal.model.objects import Network, Task
 from shoal.model.states import TaskCause, TaskState
@@ -82,6 +83,8 @@ class TaskViews:
 def shown_texts(task: Task) -> tuple[str, str]:
     """Return a task's message and error. `service ps` shows only the error, so remarks are in both."""
     status = task.status
+    if is_finishing(task):
+        return status.message, status.message
     remarks = (task.data_notice if status.state >= TaskState.STARTING else "", status.warning)
     live = (status.unready_because, task.kept_because) if task.is_wanted and not status.state.is_terminal else ()
     message, error = ("; ".join(filter(None, (text, *remarks, *live))) for text in (status.message, status.err))

@@ -31,6 +31,7 @@ from shoal.core.services.kinds import has_clients, is_meant_to_end, is_server_on
 from shoal.core.services.run_history import RUNNING, runs_of, runs_text
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import DEPENDS_ON, DRAIN, HTTPS_PORT, PRIMARY, PROMOTE_AFTER, drain_time_ns
+from shoal.core.tasks.finishing import FINISHING_TEXT, is_finishing
 from shoal.core.tasks.listening import (
     IMAGE_PORT,
     missing_ports,
@@ -334,6 +335,8 @@ class ServiceReporter:
 
     def _progress_text(self) -> str:
         behind = [task for task in self._current if not self._works(task)]
+        if behind and any(map(is_finishing, self._tasks)):
+            return f"the old task {FINISHING_TEXT}"
         for task in behind:
             obstacle = self._obstacle(task)
             if obstacle:

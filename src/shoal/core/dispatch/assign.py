@@ -174,9 +174,9 @@ def _config_ids(container: ContainerSpec | None) -> tuple[str, ...]:
 
 
 def _same_for_node(known: Task, task: Task) -> bool:
-    has_same_drain = task.drain_ns in (None, known.drain_ns)
+    has_same_stop = task.drain_ns in (None, known.drain_ns) and task.job_time_ns == known.job_time_ns
     has_same_goal = (known.desired_state, known.is_leaving) == (task.desired_state, task.is_leaving)
     has_same_keeping = task.keeps_volumes in (None, known.keeps_volumes)
     has_same_pages = task.status.state >= TaskState.RUNNING or known.page_comparisons == task.page_comparisons
-    has_same_settings = has_same_drain and has_same_keeping and has_same_pages
+    has_same_settings = has_same_stop and has_same_keeping and has_same_pages
     return has_same_goal and known.attachments == task.attachments and has_same_settings

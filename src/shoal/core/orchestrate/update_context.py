@@ -43,6 +43,8 @@ class Lookups(Struct):
     waits_for_lost_node: Callable[[Task], bool] = lambda _task: False
     # how badly broken paths cut tasks off from other services, by their ids
     cut_off_tasks: Callable[[], Mapping[str, int]] = dict
+    # whether a service that this one depends on has an old task that is finishing its job
+    awaits_finishing_job: Callable[[], bool] = lambda: False
     # whether other services of the same deployment are still on their way
     awaits_other_services: Callable[[], bool] = lambda: False
 

@@ -18,6 +18,7 @@ from shoal.core.routes.answers import patience_ns
 from shoal.core.services.data_sources import keeps_data
 from shoal.core.services.update_order import stop_duration_ns
 from shoal.core.settings.service import PRIMARY
+from shoal.core.tasks.finishing import MAX_JOB_NS, is_finishing
 from shoal.core.tasks.listening import OPENING_NS, is_at_former_port
 from shoal.core.tasks.reachability import is_down
 from shoal.core.tasks.regular_exits import has_ended_as_usual
@@ -167,6 +168,8 @@ def _measure_slot(
             return SlotProgress(task=task, trial=fresh, standing=Standing.BUSY if is_untried else Standing.DONE)
     if verdict == Verdict.PENDING and (vacated_at_ns := _vacated_at_ns(context, slot)) > context.now_ns:
         return SlotProgress(task=task, trial=fresh, standing=Standing.BUSY, due_ns=(vacated_at_ns,))
+    if not task.node_id and context.lookups.awaits_finishing_job():
+        return SlotProgress(task=task, trial=fresh, standing=Standing.BUSY)
     if has_passed:
         trial = _next_trial(context, before or replace(fresh, verdict=Verdict.PASSED), task, verdict)
     else:
@@ -244,9 +247,12 @@ def _awaits_majority(context: UpdateContext, slot: Slot, successor: Task) -> boo
 def _vacated_at_ns(context: UpdateContext, slot: Slot) -> int:
     """Return when the grace periods of a slot's outdated tasks end; 0 if none is stopping."""
     stopping = filter(context.is_dirty, context.stopping(slot))
-    # the last change of such a task was the request to stop
-    ends_ns = (task.meta.updated_at_ns + stop_duration_ns(context.revision_of(task).spec) for task in stopping)
-    return max(ends_ns, default=0)
+    # the last change of such a task was the request to stop, or its report that it is finishing its job
+    return max((task.meta.updated_at_ns + _time_to_stop_ns(context, task) for task in stopping), default=0)
+
+
+def _time_to_stop_ns(context: UpdateContext, task: Task) -> int:
+    return stop_duration_ns(context.revision_of(task).spec) + (MAX_JOB_NS if is_finishing(task) else 0)
 
 
 def _recorded(context: UpdateContext, progress: UpdateProgress) -> Rollout:

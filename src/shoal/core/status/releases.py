@@ -15,6 +15,7 @@ from shoal.core.services.stack import stack_label
 from shoal.core.status.failed_tasks import cause_of, last_changed, remedy_for
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import awaits_service, fails_health_check, is_unplaceable
+from shoal.core.tasks.finishing import MAX_JOB_NS, is_finishing
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.deployments import DeploymentPhase
@@ -107,6 +108,8 @@ def _stuck_task(service: Service, tasks: list[Task], waits: Waits, now_ns: int) 
     container = service.spec.task_template.container_spec
     start_ns = container.healthcheck.start_period if container and container.healthcheck else 0
     stop_ns = container.stop_grace_period if container else 0
+    if any(map(is_finishing, tasks)):
+        stop_ns = MAX_JOB_NS
     for task in tasks:
         if is_unplaceable(task):
             allowed_ns = waits.overdue_ns

@@ -117,6 +117,7 @@ def _config(
         read_only=spec.read_only,
         stop_signal=spec.stop_signal,
         stop_timeout_seconds=None if spec.stop_grace_period is None else spec.stop_grace_period / 1e9,
+        signals_programs=task.follows_compose,
         capability_add=spec.capability_add,
         capability_drop=spec.capability_drop,
         seccomp_mode=seccomp.mode if seccomp else "",

@@ -44,7 +44,7 @@ from shoal.core.placement.filters import takes_tasks
 from shoal.core.placement.nodes import survey
 from shoal.core.schedule.crowding import find_crowded_out
 from shoal.core.schedule.data_placement import DataPlacement
-from shoal.core.schedule.dependencies import health_wait, what_is_waited_for
+from shoal.core.schedule.dependencies import health_wait
 from shoal.core.schedule.handover import Handover, plan_handover
 from shoal.core.schedule.plan import ends_of_waits_ns, hold_back, plan_placement
 from shoal.core.schedule.predecessor_capacity import fits_instead, plan_takeovers
@@ -55,6 +55,7 @@ from shoal.lib.clock import Clock
 from shoal.lib.units import SECOND_NS
 from shoal.manager.control.rollback_target import rollback_target
 from shoal.manager.lookup import ingress_network
+from shoal.manager.loops.service_waits import awaits_dependency, awaits_finishing_job, awaits_other_services, is_waiting
 from shoal.manager.loops.snapshot_waits import SnapshotWaits, concerns_orchestrator
 from shoal.manager.reconciler import ALL, Reconciler, ReconcileResult
 from shoal.model.base import replace
@@ -112,7 +113,7 @@ def orchestrator(
             results[key], depends_on_progress = _orchestrate(view, key, seen, now_ns, new_id, evicted, shared)
             (ignores_progress.discard if depends_on_progress else ignores_progress.add)(key)
             waiting.pop(key, None)
-            if lingering or leaving or _is_waiting(view, key, now_ns):
+            if lingering or leaving or is_waiting(view, key, now_ns):
                 waiting[key] = None
         return results | {ALL: ReconcileResult(errors=confinement.errors)}
 
@@ -147,25 +148,6 @@ def _affected_services(
 
 def _may_end_a_wait(change: Change) -> bool:
     return change.kind != "task" or _matters_to_orchestrator(change) or _is_progress(change)
-
-
-def _awaits_dependency(view: View, service: Service, now_ns: int) -> bool:
-    return bool(what_is_waited_for(service, view)) or health_wait(service, view).until_ns > now_ns
-
-
-def _awaits_other_services(view: View, service: Service, now_ns: int) -> bool:
-    # a swarm without stacks never needs this code
-    from shoal.core.deployments.verdict import awaits_other_services
-
-    return awaits_other_services(view, service, now_ns)
-
-
-def _is_waiting(view: View, service_id: str, now_ns: int) -> bool:
-    service = view.service(service_id)
-    if service is None:
-        return False
-    tasks = view.tasks_of_service(service_id)
-    return _awaits_dependency(view, service, now_ns) or any(task.awaited_node_id for task in tasks)
 
 
 def _matters_to_orchestrator(change: Change) -> bool:
@@ -314,7 +296,7 @@ def _plan_tasks(
     else:
         in_order = has_ordered_slots(service, view.cluster())
         plan = partial(replicated.plan, in_order=in_order, guard=guard) if is_replicated(service.spec) else global_.plan
-        waits = _awaits_dependency(view, service, now_ns)
+        waits = awaits_dependency(view, service, now_ns)
 
         def has_capacity(task: Task, leaving: Task) -> bool:
             if waits:
@@ -330,7 +312,8 @@ def _plan_tasks(
             revision=partial(view.revision, service.id),
             fits_instead=has_capacity,
             waits_for_lost_node=partial(waits_for_lost_node, view),
-            awaits_other_services=cache(partial(_awaits_other_services, view, service, now_ns)),
+            awaits_finishing_job=cache(partial(awaits_finishing_job, view, service)),
+            awaits_other_services=cache(partial(awaits_other_services, view, service, now_ns)),
         )
         result = plan(service, tasks, nodes, view.revision_of, now_ns, new_id, lookups, crowded_out, waits)
         if result.actions:

@@ -19,6 +19,7 @@ from shoal.core.cluster.shutdown import shutdown_stage
 from shoal.core.data.volumes.keeping import has_keeping_changed, with_keeping
 from shoal.core.deployments.folder_versions import with_folder_versions
 from shoal.core.dispatch.ingress import is_serving
+from shoal.core.dispatch.job_time import tasks_with_other_job_time, with_job_time
 from shoal.core.dispatch.page_comparisons import tasks_to_compare_anew, with_comparisons
 from shoal.core.dispatch.prefetch import has_new_image
 from shoal.core.dispatch.session_pace import manager_silence_seconds
@@ -193,7 +194,7 @@ class SessionFeed:
         """
         task = with_current_drain(self._store.view, for_its_node(self._store.view, task))
         task = with_keeping(self._store.view, with_folder_versions(self._store.view, task))
-        task = with_comparisons(self._store.view, task)
+        task = with_job_time(self._store.view, with_comparisons(self._store.view, task))
         if is_rehearsal(self._store.view):
             task = replace(task, variables=(*task.variables, REHEARSAL_VARIABLE))
         if not task.is_wanted and (self._removals.is_held(task.id) or task.id in self._stop_order.waits):
@@ -364,8 +365,14 @@ class SessionFeed:
                 self._notify_all(node=True)
             elif any(has(change.old, change.new) for has in (has_drain_changed, has_new_image, has_keeping_changed)):
                 self._notify_tasks(tuple(task.id for task in self._store.view.tasks_of_service(change.id)))
-        self._notify_tasks(tasks_to_compare_anew(self._store.view, ((each.old, each.new) for each in batch.changes)))
+        self._notify_affected_tasks(batch)
         self._notify_network(network_changes)
+
+    def _notify_affected_tasks(self, batch: ChangeBatch) -> None:
+        """What a task's node is told also depends on its service and on that service's other tasks."""
+        changes = [(change.old, change.new) for change in batch.changes]
+        self._notify_tasks(tasks_to_compare_anew(self._store.view, changes))
+        self._notify_tasks(tasks_with_other_job_time(self._store.view, changes))
 
     def _update_pace(self) -> None:
         """Tell all nodes if the number of nodes now calls for more or fewer signs of life."""

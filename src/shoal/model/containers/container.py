@@ -176,6 +176,8 @@ class ContainerConfig(Struct):
     read_only: bool = False
     stop_signal: str = ""
     stop_timeout_seconds: float | None = None
+    # the stop signal goes to what npm, yarn or pnpm has started; see core/containers/programs.py
+    signals_programs: bool = False
     capability_add: tuple[str, ...] = ()
     capability_drop: tuple[str, ...] = ()
     seccomp_mode: str = ""
