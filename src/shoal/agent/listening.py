@@ -10,6 +10,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 
+from shoal.agent.http_ports import HttpPorts, RequestTask
 from shoal.core.services.kinds import MAX_FINISHING_NS
 from shoal.core.settings.service import PRIMARY, is_routed
 from shoal.core.tasks.listening import (
@@ -17,6 +18,7 @@ from shoal.core.tasks.listening import (
     MAX_PORTS_REPORTED,
     OPENING_NS,
     found_port,
+    ports_to_try,
     reported_ports,
     resolved,
     route_ports,
@@ -38,6 +40,9 @@ MIN_SERVER_POLL_SECONDS = 1.0
 MAX_POLL_SECONDS = 5.0
 # for a task that serves, which rarely opens or closes a port
 SERVING_POLL_SECONDS = 30.0
+# A route may be corrected to a port that has opened since. Young tasks are watched closely for that.
+YOUNG_POLL_SHARE = 0.1
+MAX_OTHER_REPORTS = 20
 # A port that was open for so long is no part of the start. Even if it closes, a successor must open it.
 LASTING_SECONDS = 300.0
 
@@ -54,6 +59,7 @@ class PortWatch:
         self,
         spec: ServiceSpec,
         read: Callable[[str, bool], Awaitable[frozenset[int] | None]],
+        request: RequestTask,
         task: Callable[[], Task],
         set_status: Callable[[TaskStatus], None],
     ) -> None:
@@ -62,6 +68,8 @@ class PortWatch:
         # A health check doesn't show that the route's port is right. Only a standby may keep that port closed.
         self._required = frozenset[int]() if PRIMARY.is_set(spec.labels) else route_ports(spec)
         self._first_opened_at = math.inf
+        self._http_ports = HttpPorts(spec, request)
+        self._other_reports_left = MAX_OTHER_REPORTS if self._has_routes else 0
         self._read = read
         self._task = task
         self._set_status = set_status
@@ -103,39 +111,60 @@ class PortWatch:
             pause_seconds = _pause_seconds(loop.time() - began_at, MIN_WATCHING_POLL_SECONDS)
             is_sure = not self._is_searching(task) or task.status.exposed_port == HTTP_PORT
             is_serving = (is_sure and targets <= ports) or (targets & ports and pause_seconds == MAX_POLL_SECONDS)
-            await asyncio.sleep(SERVING_POLL_SECONDS if is_serving else pause_seconds)
+            await asyncio.sleep(self._serving_pause_seconds(loop.time() - began_at) if is_serving else pause_seconds)
+
+    async def close(self) -> None:
+        await self._http_ports.close()
 
     async def poll(self) -> frozenset[int] | None:
         """Read and return the open ports; None if no client is sent to the task, or they can't be read."""
         ports = await self._read(self._task().id, self._has_routes) if self._targets else None
         if ports is None:
             return None
-        task = self._with_found_port(self._task(), ports)
+        task = await self._with_found_port(ports)
         targets, known = resolved(self._targets, task), task.status.listening_ports
         now, reported = asyncio.get_running_loop().time(), targets.intersection(known or ())
         self._opened_at |= dict.fromkeys((targets & ports) - reported, now)
         used = ports | {port for port in reported if self._opened_at.get(port, -math.inf) + LASTING_SECONDS <= now}
         # Each report is a write to the log, and other ports than the targets may come and go all the time.
         # A task that has closed them all is broken or ending, which must not lower the bar for its successor.
-        has_moved = task.status.exposed_port != self._task().status.exposed_port
+        has_moved = task.status != self._task().status
         if not known or has_moved or (task.is_wanted and targets & ports and targets & used != reported):
             dropped = tuple(sorted(reported.union(task.status.dropped_ports) - used))
             self._set_status(replace(task.status, listening_ports=reported_ports(used, targets), dropped_ports=dropped))
         elif not reported and not ports.issubset(known) and len(known) < MAX_PORTS_REPORTED:
             # its route may be corrected to any of these
             self._set_status(replace(task.status, listening_ports=reported_ports(ports.union(known), targets)))
+        elif self._other_reports_left and task.is_wanted and targets & ports and reported_ports(used, targets) != known:
+            self._other_reports_left -= 1
+            self._set_status(replace(task.status, listening_ports=reported_ports(used, targets)))
         return ports
+
+    def _serving_pause_seconds(self, age_seconds: float) -> float:
+        if not self._has_routes:
+            return SERVING_POLL_SECONDS
+        return min(max(age_seconds * YOUNG_POLL_SHARE, MIN_SERVER_POLL_SECONDS), SERVING_POLL_SECONDS)
 
     def _is_searching(self, task: Task) -> bool:
         return task.status.finds_its_port and IMAGE_PORT in self._targets
 
-    def _with_found_port(self, task: Task, ports: frozenset[int]) -> Task:
+    async def _with_found_port(self, ports: frozenset[int]) -> Task:
+        """Return the task as it is after the requests, with the port for routes that name none."""
+        task = self._task()
         if not ports or not task.status.finds_its_port:
             return task
+        if not self._is_searching(task):
+            # should its label be removed, the port stays
+            return replace(
+                task, status=replace(task.status, exposed_port=found_port(task, ports, self._required & ports))
+            )
         now = asyncio.get_running_loop().time()
         self._first_opened_at = min(self._first_opened_at, now)
-        port = found_port(task, ports, round((now - self._first_opened_at) * SECOND_NS))
-        return replace(task, status=replace(task.status, exposed_port=port))
+        candidates = ports_to_try(task, ports, round((now - self._first_opened_at) * SECOND_NS))
+        http_ports = tuple(sorted(await self._http_ports.among(task, candidates)))
+        task = self._task()
+        status = replace(task.status, exposed_port=found_port(task, ports, http_ports), http_ports=http_ports)
+        return replace(task, status=status)
 
 
 def _pause_seconds(elapsed_seconds: float, least_seconds: float) -> float:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 
+from shoal.agent.http_ports import RequestTask
 from shoal.core.routes.answers import bad_page_text, falls_short, standard_of
 from shoal.lib.supervise import cancel_and_wait
 from shoal.model.base import replace
@@ -25,7 +26,7 @@ class PageCheck:
 
     def __init__(
         self,
-        request: Callable[[str, TaskRequest], Awaitable[SiteAnswer | None]],
+        request: RequestTask,
         task: Callable[[], Task],
         set_status: Callable[[TaskStatus], None],
     ) -> None:

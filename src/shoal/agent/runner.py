@@ -108,9 +108,12 @@ class TaskRunner:
         self._on_status = on_status
         self._remembered = remembered
         self._is_attached = False
-        self._ports = PortWatch(revision.spec, parts.network.listening_ports, lambda: self.task, self._set)
+        network = parts.network
+        self._ports = PortWatch(
+            revision.spec, network.listening_ports, network.request_task, lambda: self.task, self._set
+        )
         self._checks = TaskChecks(parts, revision.spec, lambda: self.status, self._set)
-        self._pages = PageCheck(parts.network.request_task, lambda: self.task, self._set)
+        self._pages = PageCheck(network.request_task, lambda: self.task, self._set)
         self._volumes = AnonymousVolumes(parts, revision.spec, lambda: self.task, self._set, self._stamp)
         self._permit: asyncio.TimerHandle | None = None
         self._desired_changed = asyncio.Event()
@@ -177,6 +180,7 @@ class TaskRunner:
             await self._run()
         finally:
             self._release_permit()
+            await self._ports.close()
             await self._volumes.stop_watching()
 
     async def _run(self) -> None:

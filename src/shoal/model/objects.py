@@ -331,6 +331,8 @@ class TaskStatus(Struct):
     exposed_port: int = 0
     # its image names no single port, so `exposed_port` follows the port that it opens
     finds_its_port: bool = False
+    # while that port is a guess: those that have answered HTTP
+    http_ports: tuple[int, ...] = ()
     # if it has routes or published ports: the TCP ports that it was seen to listen on; None: its node doesn't say
     listening_ports: tuple[int, ...] | None = None
     # if its spec names a tag that may move: the image that it got
@@ -455,6 +457,7 @@ class Task(Struct, tag="task"):
     are_ports_of_image: bool = False
     # the ports on which routes have reached the task before it
     former_ports: tuple[int, ...] = ()
+    inherits_rival_ports: bool = False  # that port was one of several that answered HTTP
     # The images of its release's other tasks. It uses them if the registry fails or, if it is pinned, in any case.
     known_images: tuple[ImagePin, ...] = ()
     is_pinned: bool = False

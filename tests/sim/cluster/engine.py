@@ -59,6 +59,10 @@ def slot_of(run: Run) -> str:
     return run.config.labels[TASK_NAME_LABEL].rpartition(".")[0]
 
 
+def _second_delay_seconds(run: Run) -> float:
+    return float(variables(run.config.env).get("SECOND_IN", 0))
+
+
 class Witness(Protocol):
     # by node id: since when its session has been sound; only a patrol fills it
     connected_at: dict[str, float]
@@ -230,7 +234,8 @@ class Kernel(FakeNetwork):
 
     async def listening_ports(self, task_id: str, has_routes: bool = False) -> frozenset[int] | None:
         runs = [run for run in self._engine.runs.values() if run.task_id == task_id and run.port]
-        second_ports = (int(variables(run.config.env).get("SECOND_PORT", run.port)) for run in runs)
+        runs_with_both = (run for run in runs if self._loop.now >= run.started_at + _second_delay_seconds(run))
+        second_ports = (int(variables(run.config.env).get("SECOND_PORT", run.port)) for run in runs_with_both)
         return frozenset((*(run.port for run in runs), *second_ports))
 
     async def request_task(self, task_id: str, request: TaskRequest) -> SiteAnswer | None:

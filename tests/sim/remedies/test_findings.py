@@ -496,3 +496,10 @@ def test_replicas_on_one_node(swarm, reader):
     reader.follow("rebalance")
     reader.ends()
     assert len(set(swarm.places("web"))) == 2
+
+
+def test_guessed_port(swarm, reader):
+    swarm.create("web", "--https web.test --env PORT=3000 --env SECOND_PORT=9100 --env SECOND_IN=20")
+    reader.finds("guessed-port")
+    reader.follow("--https-port")
+    reader.ends()

@@ -17,8 +17,8 @@ A test fails if a daemon logs an unexpected exception.
 
 Containers run no program. They do what their variables say: `FLAW=crash:5` exits with 1 after five seconds, `FLAW=sick`
 fails its health check, `FLAW=quit:5` exits with 0 after five seconds, `EXITS=yes` completes,
-`PORT=80` listens after a random time or after `LISTENS_IN=1`, `SECOND_PORT=443` opens together with that port, and
-`STOPS_IN=8` takes that long to stop, with `HANDLES_SIGNAL=yes` in a handler of its signal.
+`PORT=80` listens after a random time or after `LISTENS_IN=1`, `SECOND_PORT=443` opens with it or after `SECOND_IN=3`,
+and `STOPS_IN=8` takes that long to stop, with `HANDLES_SIGNAL=yes` in a handler of its signal.
 `STREAMS=yes` has a visitor with an event stream. With `UPGRADES=yes`, an
 earlier `RELEASE` doesn't start on the volume of a later one. Visitors get 200, another status with
 `FLAW=status:500`, or with `PROXIES=shop_app` the answer of that service. Such a flaw ends after

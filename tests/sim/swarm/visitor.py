@@ -23,7 +23,15 @@ def answer_of(world, host, name: str, path: str = "/") -> SiteAnswer | None:
     if any(isinstance(step, Maintenance) for step in route.steps):
         return SiteAnswer(status=503, is_maintenance=True)
     targets = {(target.task_id, target.port) for target in route.targets}
-    return _answer_of_first(world, host, path, lambda run: (run.task_id, run.port) in targets, 503)
+    return _answer_of_first(
+        world, host, path, lambda run: any((run.task_id, port) in targets for port in _ports(run)), 503
+    )
+
+
+def _ports(run) -> set[int]:
+    """Return those that speak HTTP."""
+    told = variables(run.config.env)
+    return {run.port, int(told.get("SECOND_PORT", 0))} - {int(told.get("NO_HTTP", 0))} if run.port else set()
 
 
 def _answer_of_first(world, client, path, is_target, status_without: int) -> SiteAnswer:
@@ -65,7 +73,7 @@ async def request_task(world, client, request: TaskRequest) -> SiteAnswer:
         if run.task_id not in task_ids or not run.port:
             return False
         world.probed.append((int(told.get("RELEASE", 0)), request))
-        return request.port in {run.port, int(told.get("SECOND_PORT", 0))} - {int(told.get("NO_HTTP", 0))}
+        return request.port in _ports(run)
 
     answer = _answer_of_first(world, client, request.path, is_target, 0)
     await asyncio.sleep(world.page_seconds)

@@ -37,6 +37,7 @@ from shoal.core.tasks.listening import (
     missing_ports,
     ports_text,
     resolved,
+    rival_ports,
     unopened_ports,
     waiting_message,
 )
@@ -114,10 +115,11 @@ class ServiceReporter:
         # those of them that belong to the release which is judged
         self._current = [task for task in self._present if not task.withheld and not self._is_outdated(task)]
 
-    def report(self, *, expects_rollback: bool, may_crash: bool = True) -> ServiceReport:
+    def report(self, *, expects_rollback: bool, may_crash: bool = True, has_worked: bool = True) -> ServiceReport:
         """Return the report on a service that the deployment has written.
 
         `expects_rollback`: the service is meant to go back. Unless it `may_crash`, one late crash is a failure.
+        `has_worked`: its earlier release has passed.
         """
         service, status, phase = self._service, self._service.update_status, phase_of(self._service)
         if has_scheduled_runs(service.spec) or service.ran_elsewhere:
@@ -127,6 +129,9 @@ class ServiceReporter:
             return self._as(Condition.FAILED, f"its node {node} went down before it had completed")
         if waiting := self._wait_for_lost_node():
             return self._as(Condition.WAITING_FOR_NODE, waiting)
+        if guessing := self._guessing_task(has_worked=has_worked):
+            ports = ports_text(guessing.status.http_ports)
+            return self._as(Condition.FAILED, f"ports {ports} answer HTTP: set {HTTPS_PORT.label} to that of the site")
         is_own = status is not None and status.started_at_ns >= self._since_ns
         if status is not None and phase == Phase.AWAITING_PROMOTION:
             is_timed = PROMOTE_AFTER.of(service.spec.labels)
@@ -211,6 +216,14 @@ class ServiceReporter:
             if revision.spec_version == first_version:
                 return revision.meta.created_at_ns >= self._since_ns
         return service.update_status.started_at_ns >= self._since_ns
+
+    def _guessing_task(self, *, has_worked: bool) -> Task | None:
+        """Return a task in which several ports could be that of the site, although no live release decides."""
+        for task in self._current:
+            is_live = task.meta.created_at_ns < self._written_at_ns or task.status.exposed_port in task.former_ports
+            if not (has_worked and is_live) and rival_ports(task, self._service.spec):
+                return task
+        return None
 
     def _is_successor(self) -> bool:
         """Whether it is new, but takes the route or port of a pruned server."""

@@ -39,7 +39,11 @@ def reports_on(view: SwarmView, deployment: DeploymentHead, names: Iterable[str]
             is_new = name not in state.worked_before and name not in state.broken_before
             # an undo has nothing better to go to
             is_undone = state.failure is not None and state.undoes_failure and name in state.returned
-            report = reporter.report(expects_rollback=name in state.returned, may_crash=is_new or is_undone)
+            report = reporter.report(
+                expects_rollback=name in state.returned,
+                may_crash=is_new or is_undone,
+                has_worked=name in state.worked_before,
+            )
         else:
             report = reporter.report_unwritten()
         reports[name] = report

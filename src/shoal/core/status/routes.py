@@ -26,7 +26,9 @@ from shoal.core.tasks.listening import (
     IMAGE_PORT,
     answers_while_starting,
     listens_elsewhere,
+    ports_text,
     resolved,
+    rival_ports,
     target_ports,
     unopened_ports,
 )
@@ -71,6 +73,7 @@ def route_findings(
                 yield causes.TAKEN_ROUTE.about(service, address=address, owner=owner, addresses=[str(address)])
         addresses = [str(address) for address in routing.ports]
         yield from _of_service(view, service, addresses, closed, failing, waits)
+        yield from _guessed_port(view, service, addresses)
     yield from _hanging(view, closed)
     yield from _slow(view)
     for status in certificates:
@@ -135,6 +138,15 @@ def _of_service(
                 own_failing[address] = failing[address]
         if own_failing:
             yield _failing(view, service, own_failing, running)
+
+
+def _guessed_port(view: SwarmView, service: Service, addresses: list[str]) -> Iterator[Finding]:
+    serving = (task for task in view.tasks_of_service(service.id) if task.is_wanted and task.is_ready)
+    task = next((task for task in serving if rival_ports(task, service.spec)), None)
+    # if it has chosen none, that is reported as a closed port
+    if task is not None and task.status.exposed_port in task.status.http_ports:
+        port, ports = task.status.exposed_port, ports_text(task.status.http_ports)
+        yield causes.GUESSED_PORT.about(service, route=_route_text(addresses), port=port, ports=ports)
 
 
 def _port_advice(

@@ -73,16 +73,31 @@ def reported_ports(listening: Collection[int], targets: Collection[int]) -> tupl
     return tuple(sorted(listening, key=lambda port: (port not in targets, port))[:MAX_PORTS_REPORTED])
 
 
-def found_port(task: Task, open_ports: frozenset[int], open_for_ns: int) -> int:
+def ports_to_try(task: Task, open_ports: frozenset[int], open_for_ns: int) -> frozenset[int]:
+    """Return the ports that get a request, because nothing else says which of them the task's routes mean."""
+    present = task.status.exposed_port
+    is_inherited = not open_ports.isdisjoint(task.former_ports)
+    if HTTP_PORT in open_ports or (is_inherited and not task.inherits_rival_ports):
+        return frozenset()
+    # what is left when a server has closed its port, or comes before it opens the usual one, may be for metrics
+    has_closed = present in (task.status.listening_ports or ()) and present not in open_ports
+    is_early = task.former_ports and not is_inherited and open_for_ns < OPENING_NS
+    return frozenset() if has_closed or is_early else frozenset(sorted(open_ports)[:MAX_PORTS_REPORTED])
+
+
+def found_port(task: Task, open_ports: frozenset[int], http_ports: Collection[int]) -> int:
     """Return the port for routes that name none, in a task whose image names none either."""
     present = task.status.exposed_port
     for port in (HTTP_PORT, present, *task.former_ports):
         if port in open_ports:
             return port
-    # what is left when a server has closed its port, or comes before it opens the usual one, may be for metrics
-    has_served = present in (task.status.listening_ports or ())
-    is_early = task.former_ports and open_for_ns < OPENING_NS
-    return min(open_ports) if len(open_ports) == 1 and not has_served and not is_early else present
+    return min(http_ports) if len(http_ports) == 1 else present
+
+
+def rival_ports(task: Task, spec: ServiceSpec) -> tuple[int, ...]:
+    """Return the ports that answer HTTP, if there are several and nobody has said which of them a route means."""
+    ports = task.status.http_ports
+    return ports if len(ports) > 1 and IMAGE_PORT in route_ports(spec) else ()
 
 
 def unopened_ports(task: Task, spec: ServiceSpec) -> frozenset[int]:

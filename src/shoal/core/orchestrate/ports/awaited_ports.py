@@ -11,7 +11,7 @@ from shoal.core.orchestrate.plan import map_new_tasks
 from shoal.core.orchestrate.slots import RevisionOf, Slot, group
 from shoal.core.services.defaults import is_job, is_replicated
 from shoal.core.settings.service import AUTOSCALE
-from shoal.core.tasks.listening import ports_to_await, resolved, route_ports, target_ports
+from shoal.core.tasks.listening import ports_to_await, resolved, rival_ports, route_ports, target_ports
 from shoal.lib.units import SECOND_NS
 from shoal.model.actions import Action
 from shoal.model.base import replace
@@ -42,7 +42,8 @@ def with_awaited_ports(
             return _in_new_slot(task, service, peers(), revision_of)
         before = _predecessor(slot)
         served = resolved(route_ports(revision_of(before).spec), before) & {*(before.status.listening_ports or ())}
-        task = replace(task, former_ports=tuple(sorted(served)) or before.former_ports)
+        has_rivals = bool(rival_ports(before, revision_of(before).spec)) if served else before.inherits_rival_ports
+        task = replace(task, former_ports=tuple(sorted(served)) or before.former_ports, inherits_rival_ports=has_rivals)
         return _in_slot(task, service, slot, revision_of)
 
     return map_new_tasks(actions, completed)
