@@ -467,6 +467,11 @@ CLOSED_PORT = Cause("closed-port", kinds.ROUTE, _ROUTE, reason="{tasks} no conne
     "replace such tasks.",
     effect="{name} accepts no connections", visitors=ERRORS,
     over=_ROUTE_OVER, check="{check}", may_pass=True, has_closed_port=True)
+GUESSED_PORT = Cause("guessed-port", kinds.ROUTE,
+    "{route} of service {name} leads to port {port}, which is a guess: ports {ports} answer HTTP",
+    meaning="Nothing names a route's port, and a second port has begun to answer since Shoal chose the first.",
+    steps=(RemedyStep("set shoal.https.port in its file, or", "shoal service update --https-port {port} {name}"),),
+    severity=RISK, key="{id}/port")
 FAILING_REQUESTS = Cause("failing-requests", kinds.ROUTE,
     _ROUTE, reason="{share} requests get a 5xx status or no answer{counts}",
     meaning="Most requests fail, and at least three. Or for a minute, at least ten requests and 5% of all "
