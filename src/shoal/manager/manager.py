@@ -113,7 +113,7 @@ class Manager:
         self.authority = CertificateAuthority(self.store, signer, ids)
         self.remote_containers = RemoteContainers(self.open_stream)
         self._outside = dataclasses.replace(
-            outside or ExternalCalls(), read_output=partial(read_output, self.remote_containers)
+            outside or ExternalCalls(), read_output=partial(read_output, self.remote_containers, self.store)
         )
         self.majority = MajorityWatch(self.store, hello.raft_id, lambda: self.has_quorum, self._outside.post)
         self._own_disk = OwnDiskAlarm(

@@ -35,7 +35,7 @@ async def status(request: web.Request) -> web.Response:
     findings = await current_findings(request)
     failing = (view.get(Task, each.task_id) for each in findings if each.needs_person and manager.has_quorum)
     tasks = [task for task in failing if task is not None][:MAX_OUTPUTS]
-    outputs = await gather(*(read_output(manager.remote_containers, task) for task in tasks))
+    outputs = await gather(*(read_output(manager.remote_containers, manager.store, task) for task in tasks))
     by_task = {task.id: output for task, output in zip(tasks, outputs, strict=True)}
     sections: dict[str, list[Json]] = {name: [] for name in (*SECTIONS.values(), "Silenced")}
     for each in findings:

@@ -9,17 +9,15 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Collection, Sequence
-from contextlib import suppress
 
 import click
 
 from shoal.cli.deployments.board import Board, Row
 from shoal.cli.deployments.early_end import Standstill
 from shoal.cli.deployments.outages import despite_outages
-from shoal.cli.deployments.task_logs import last_log_lines
+from shoal.cli.deployments.task_logs import log_of
 from shoal.cli.deployments.wording import ON_THEIR_WAY, awaits_promotion, rows_of
 from shoal.client.connection import Client
-from shoal.errors import ShoalError
 from shoal.lib.json_types import Json
 
 POLL_SECONDS = 0.15
@@ -92,12 +90,3 @@ def _recovers(deployment: Json) -> bool:
 def _is_on_its_way(report: Json) -> bool:
     is_rolling_back = (report.get("Update") or {}).get("State") == "rollback_started"
     return report["Condition"] in ("busy", "starting") or (report["Condition"] == "failed" and is_rolling_back)
-
-
-def log_of(client: Client, stack: str, service: str, task_id: str) -> list[str]:
-    """Return the last lines of a task's log, each with its service's name; none if they can't be had."""
-    with suppress(ShoalError):
-        if task_id:
-            lines = last_log_lines(client, client.get(f"/tasks/{task_id}"))
-            return [f"  {service.removeprefix(f'{stack}_')} | {line}" for line in lines]
-    return []

@@ -15,7 +15,8 @@ import click
 from shoal.cli.deployments import wording
 from shoal.cli.deployments.board import Board
 from shoal.cli.deployments.effects.report import Report
-from shoal.cli.deployments.following import follow, log_of
+from shoal.cli.deployments.following import follow
+from shoal.cli.deployments.task_logs import log_of
 from shoal.cli.deployments.task_warnings import new_risks, notes_of_tasks, print_warnings
 from shoal.cli.effects import print_effects
 from shoal.cli.screen import say

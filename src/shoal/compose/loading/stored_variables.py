@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 from shoal.compose.loading.encryption import is_encrypted
@@ -14,6 +15,7 @@ from shoal.compose.loading.env_files import assignments_of, parse_env_file
 from shoal.compose.loading.interpolation import Variables
 from shoal.errors import InvalidArgument
 from shoal.model.stacks.effects import Effect
+from shoal.model.variables import StoredVariables
 
 # stands for a file's name in messages
 STORED = "the stored variables"
@@ -73,6 +75,15 @@ def broken_values(values: Mapping[str, str]) -> list[str]:
         else:
             broken += [name] if variables.unset else []
     return broken
+
+
+def meant_values(stored: StoredVariables | None) -> dict[str, str]:
+    """Return the values as tasks get them. One that needs the shell of a deployment is left out."""
+    known: dict[str, str] = {}
+    for variable in stored.variables if stored is not None else ():
+        with suppress(ValueError):
+            known[variable.name] = Variables(known).text(variable.value)
+    return known
 
 
 def env_file_text(values: Mapping[str, str]) -> str:

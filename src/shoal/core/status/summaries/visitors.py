@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from functools import cached_property
+from itertools import filterfalse
 from typing import NamedTuple
 
 from shoal.core.routes.labels import routing_of
+from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.stack import stack_label
 from shoal.core.settings.service import DEPENDS_ON
 from shoal.core.view import SwarmView
@@ -44,7 +46,9 @@ class Visitors:
                 sentences.setdefault(name, f"{site} {what}" if site else "")
         # a service without a site of its own, such as a database, is noticed at the sites that need it
         down = [name for what, name in noticed if what == causes.NO_ANSWER and not sentences.get(name)]
-        for service in filter(None, map(self._view.service_named, down)):
+        services = filter(None, map(self._view.service_named, down))
+        # a running site doesn't need its migration
+        for service in filterfalse(is_meant_to_end, services):
             lost = _facts_of(service)
             for other in self._services:
                 is_in_same_stack = bool(lost.stack) and other.stack == lost.stack
