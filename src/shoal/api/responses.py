@@ -28,7 +28,7 @@ class JsonCache:
     """Caches the JSON of objects until they change, so that listing them again is cheap."""
 
     def __init__(self) -> None:
-        self._known: dict[str, tuple[tuple[int, ...], msgspec.Raw]] = {}
+        self._known: dict[str, tuple[tuple[object, ...], msgspec.Raw]] = {}
         self._sweep_at = MIN_SWEPT
 
     def forget_removed(self, find: Callable[[str], object | None]) -> None:
@@ -37,10 +37,10 @@ class JsonCache:
             self._known = {id_: known for id_, known in self._known.items() if find(id_) is not None}
             self._sweep_at = max(MIN_SWEPT, 2 * len(self._known))
 
-    def encode(self, value: T, view: Callable[[T], Any], *seen_versions: int) -> msgspec.Raw:
+    def encode(self, value: T, view: Callable[[T], Any], *seen_versions: object) -> msgspec.Raw:
         """Return an object's JSON, calling `view` only if the cached JSON is out of date.
 
-        `seen_versions` are the versions of other objects included in the view.
+        `seen_versions` are the versions of other objects included in the view, and other values that it has.
         """
         versions = (value.meta.version, *seen_versions)
         known = self._known.get(value.id)

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from tests.sim.decisions.project import DATA, answers, deploy, site, watching
+from tests.sim.decisions.project import DATA, answers, deploy, releases_of, site, watching
 
 
 def releases_in_turn(seen):
@@ -104,3 +104,33 @@ def test_a_stream_holds_up_the_only_task_for_a_moment(swarm, variable, labels, i
     unserved = [seconds for seconds, each in seen if not each]
     assert (unserved[-1] - unserved[0] >= 30) == is_awaited
     assert is_awaited or unserved[-1] - unserved[0] < 10
+
+
+def halfway(swarm):
+    """Leave two old tasks and a new one on three nodes. Return the node of the new one, and those of the others."""
+    placement = {"constraints": ["node.hostname!=h1"], "max_replicas_per_node": 1}
+    deploy(swarm, web=site(1, deploy={"replicas": 3, "placement": placement, "update_config": {"delay": "10m"}}))
+    swarm.shoal("service update --detach --env-add RELEASE=2 shop_web")
+    swarm.until(lambda: releases_of(swarm, "web") == [1, 1, 2])
+    swarm.pass_seconds(10)
+    (new,) = (
+        host for host in swarm.places("shop_web") for run in host.engine.runs.values() if "RELEASE=2" in run.config.env
+    )
+    return new, [host for host in swarm.places("shop_web") if host is not new]
+
+
+def test_the_list_of_tasks_says_why_one_gets_no_traffic(swarm):
+    new, _ = halfway(swarm)
+    (line,) = (line for line in swarm.shoal("service ps --no-trunc shop_web").splitlines() if "no traffic" in line)
+    assert f" {new.name} " in line
+    assert "no traffic: more tasks of another release work" in line
+
+
+def test_two_releases_serve_only_while_a_node_reaches_no_task_of_the_first(swarm):
+    swarm.watch_paths()
+    new, (first, second) = halfway(swarm)
+    swarm.break_pair(new.name, first.name)
+    swarm.pass_seconds(30)
+    assert answers(swarm) == [1, 1]
+    swarm.break_pair(new.name, second.name)
+    swarm.until(lambda: answers(swarm) == [1, 1, 2])

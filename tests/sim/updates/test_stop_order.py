@@ -91,7 +91,7 @@ def test_a_dependent_that_never_ends_is_not_awaited_for_ever(swarm):
     engine = swarm.hosts["h2"].engine
     stop = engine.stop
 
-    async def stuck_stop(container_id):
+    async def stuck_stop(container_id, overtime):
         await (asyncio.Future() if container_id == runs["shop_worker.1"].container_id else stop(container_id))
 
     engine.stop = stuck_stop

@@ -6,6 +6,7 @@ import pytest
 
 from shoal.core.bootstrap import check_init_request, first_actions, with_cluster_defaults
 from shoal.core.dispatch.ingress import Published, publish
+from shoal.core.dispatch.traffic_reasons import own_traffic
 from shoal.core.services.defaults import (
     DEFAULT_UPDATE_CONFIG,
     is_replicated,
@@ -162,10 +163,10 @@ def test_the_mesh_holds_running_wanted_tasks_of_published_ports() -> None:
     service = Service(id="s", spec_version=1, endpoint=Endpoint(mode="vip", ports=ports))
     nodes = {"n1": Node(id="n1", number=5)}
     assert publish(Service(id="bare"), [], view_with(node=nodes.get, record={}.get), "net") == Published()
-    whole = publish(service, tasks, view_with(node=nodes.get, record={}.get), "net")
+    whole = publish(service, map(own_traffic, tasks), view_with(node=nodes.get, record={}.get), "net")
     reached = [endpoint.task_id for endpoint in whole.endpoints]
     assert reached == ["t6", "t7", "t8", "t9"], "flows of one that is on its way out live on"
-    assert publish(None, tasks, view_with(node=nodes.get, record={}.get), "net") == Published(
+    assert publish(None, map(own_traffic, tasks), view_with(node=nodes.get, record={}.get), "net") == Published(
         endpoints=whole.endpoints
     ), "its service is gone"
     found = whole.ports

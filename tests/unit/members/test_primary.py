@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from shoal.api.container_lookup import first_running_task
-from shoal.core.dispatch.ingress import is_serving
-from shoal.core.dispatch.traffic import surely_serves_outside, tasks_for_traffic
+from shoal.core.dispatch.traffic import surely_serves_outside, traffic_of
 from shoal.core.orchestrate.slots import age_key
 from shoal.core.tasks.checks import after_primary_check, after_ready_check
 from shoal.model.base import replace
@@ -14,7 +13,7 @@ from tests.unit.members.swarm import DB, MemberSwarm
 
 def served(swarm):
     swarm.decide()
-    return [task.slot for task in tasks_for_traffic(swarm.view, DB) if is_serving(task)]
+    return [each.task.slot for each in traffic_of(swarm.view, DB) if each.serves]
 
 
 def test_three_failures_make_a_task_unready_and_end_its_claim():

@@ -12,6 +12,7 @@ from shoal.api.responses import ENCODED_TASKS, json_response, list_response
 from shoal.api.routing import Route
 from shoal.api.views.task import TaskViews
 from shoal.core.allocate.attachments import ATTACHMENT_RUNTIME
+from shoal.core.dispatch.idle_tasks import reasons_for_no_traffic
 from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.orchestrate.slots import is_dirty, is_node_gone
 from shoal.core.tasks.reachability import all_as_reachable, as_reachable
@@ -39,12 +40,16 @@ async def list_tasks(request: web.Request) -> web.Response:
         task for task in candidates if (not desired or task.desired_state in desired) and _passes(view, task, filters)
     ]
     passing.sort(key=lambda task: task.id)
-    views = TaskViews(view)
+    # a list of all tasks is spared that work
+    is_about_services = "service" in filters or "label" in filters
+    no_traffic = reasons_for_no_traffic(view, {task.service_id for task in passing} if is_about_services else ())
+    views = TaskViews(view, no_traffic)
     views.prepare(passing)
     cache = request.app[ENCODED_TASKS]
     cache.forget_removed(lambda task_id: view.get(Task, task_id))
     return await list_response(
-        cache.encode(task, views.of, task.desired_state, *views.network_versions(task)) for task in passing
+        cache.encode(task, views.of, task.desired_state, no_traffic.get(task.id), *views.network_versions(task))
+        for task in passing
     )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
@@ -21,7 +21,9 @@ from shoal.store.view import View
 class TaskViews:
     """Converts the tasks of one store view; each revision's spec is encoded once for all of its tasks."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, no_traffic: Mapping[str, str] = {}) -> None:
+        """`no_traffic`: why tasks get none, by their ids."""
+        self._no_traffic = no_traffic
         self._view = view
         self._specs: dict[tuple[str, int], msgspec.Raw] = {}
         self._networks: dict[str, Json] = {}
@@ -48,6 +50,8 @@ class TaskViews:
         if task.node_id:
             view["NodeID"] = task.node_id
         view["Status"] = _status_view(task)
+        if task.id in self._no_traffic:
+            view["Status"]["NoTrafficBecause"] = self._no_traffic[task.id]
         view["DesiredState"] = task.desired_state.word
         if task.attachments:
             view["NetworksAttachments"] = [

@@ -83,7 +83,9 @@ def columns(now_ns: int, *, truncate: bool, indent: bool) -> list[Column]:
         return rf" \_ {row.name}" if indent and row.is_past else row.name
 
     def error(row: TaskRow) -> str:
-        text = row.task["Status"].get("Err", "")
+        status = row.task["Status"]
+        no_traffic = status.get("NoTrafficBecause") and f"no traffic: {status['NoTrafficBecause']}"
+        text = "; ".join(filter(None, (status.get("Err"), no_traffic)))
         if not text:
             return ""
         return f'"{ellipsis(text, MAX_ERROR) if truncate else text}"'

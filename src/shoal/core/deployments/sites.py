@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from shoal.core.deployments.history import services_of
-from shoal.core.dispatch.ingress import is_serving
 from shoal.core.dispatch.open_ports import with_last_resorts
+from shoal.core.dispatch.traffic_reasons import own_traffic, serving_tasks
 from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.routes.labels import routing_of
@@ -56,9 +56,8 @@ def _service_name(site: Site) -> str:
 def _answering_tasks(view: SwarmView, service: Service) -> list[Task]:
     revision_of = routed_revisions(view, service)
     answering = []
-    for task in with_last_resorts(view, view.tasks_of_service(service.id)):
-        is_reachable = is_serving(task) and not is_down(view.node(task.node_id))
-        if is_reachable and not unopened_ports(task, revision_of(task).spec):
+    for task in serving_tasks(with_last_resorts(view, map(own_traffic, view.tasks_of_service(service.id)))):
+        if not is_down(view.node(task.node_id)) and not unopened_ports(task, revision_of(task).spec):
             answering.append(task)
     return answering
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections import defaultdict
 
 from shoal.core.allocate.plan import ingress_ports
-from shoal.core.dispatch.ingress import is_serving
-from shoal.core.dispatch.traffic import surely_serves_outside, tasks_for_traffic
+from shoal.core.dispatch.traffic import surely_serves_outside, traffic_of
+from shoal.core.dispatch.traffic_reasons import serving_tasks
 from shoal.core.networks.kinds import OVERLAY_DRIVER
 from shoal.core.paths.reports import ReportedPath, failing_paths, nodes_that_still_reach
 from shoal.core.services.stateful import has_no_data, has_own_heartbeat
@@ -146,7 +146,7 @@ class CutOffs:
 
 
 def _serving_tasks(view: SwarmView, service: Service) -> list[Task]:
-    return list(filter(is_serving, tasks_for_traffic(view, service.id, is_internal=True)))
+    return serving_tasks(traffic_of(view, service.id, is_internal=True))
 
 
 def _by_network(services: list[tuple[Service, list[Task]]]) -> dict[str, list[tuple[Service, list[Task], bool]]]:

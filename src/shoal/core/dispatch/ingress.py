@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 
 from shoal.core.allocate.plan import dynamic_ports_of, ingress_ports, requested_ingress_ports
 from shoal.core.allocate.ports import with_numbers
+from shoal.core.dispatch.traffic_reasons import Share, Traffic, serving_tasks
 from shoal.core.members.primary import primary_of
 from shoal.core.orchestrate.phase import is_canary_phase
 from shoal.core.services.port_addresses import addresses_of
@@ -38,8 +39,14 @@ def is_placed(task: Task) -> bool:
     return bool(task.node_id) and task.status.state <= TaskState.RUNNING
 
 
+def reachable(decisions: Iterable[Traffic]) -> list[Traffic]:
+    """Return the decisions about the tasks that the network must know, by id. Connections to any other are reset."""
+    known = (each for each in decisions if is_placed(each.task) and each.share is not Share.IS_RESET)
+    return sorted(known, key=lambda each: each.task.id)
+
+
 def is_serving(task: Task) -> bool:
-    """Whether a task receives traffic: it is ready, should run, and isn't withheld by an update."""
+    """Whether a task is ready, should run, and isn't withheld by an update. `traffic.py` has the last word."""
     return task.is_ready and task.is_wanted and not task.withheld
 
 
@@ -63,7 +70,7 @@ def prefers_near(service: Service) -> bool:
 
 def publish(
     service: Service | None,
-    tasks: Iterable[Task],
+    decisions: Iterable[Traffic],
     view: SwarmView,
     ingress_network_id: str,
 ) -> Published:
@@ -71,19 +78,19 @@ def publish(
 
     Args:
         service: None if it was removed; its last tasks may still be reachable.
-        tasks: tasks of the service.
+        decisions: about the tasks of the service.
         view: has their nodes.
         ingress_network_id: the ingress network.
     """
-    placed = sorted((task for task in tasks if is_placed(task)), key=lambda task: task.id)
-    backends = {task.id: _backend(task, view.node(task.node_id), ingress_network_id) for task in placed}
+    placed = reachable(decisions)
+    backends = {task.id: _backend(task, view.node(task.node_id), ingress_network_id) for task, _ in placed}
     endpoints = tuple(backend for backend in backends.values() if backend is not None)
     if service is None:
         return Published(endpoints=endpoints)
     if (primary := primary_of(view, service.id)) is not None:
         endpoints = tuple(replace(each, is_displaced=each.task_id != primary.id) for each in endpoints)
     current = {_key(port): port for port in ingress_ports(service.endpoint.ports) if port.published_port}
-    serving = [(task, backend) for task in placed if is_serving(task) and (backend := backends[task.id]) is not None]
+    serving = [(task, backend) for task in serving_tasks(placed) if (backend := backends[task.id]) is not None]
     own = _ports_by_revision(view, service, [task for task, _ in serving])
     retired = {key: port for ports in own.values() for key, port in ports.items() if key not in current}
     candidates = [(backend, own[task.spec_version]) for task, backend in serving]

@@ -7,32 +7,53 @@ Spares count too, so that visitors meet the new release while its trial lasts an
 
 from __future__ import annotations
 
-from shoal.core.dispatch.ingress import is_serving
+from collections import defaultdict
+
+from shoal.core.dispatch.traffic_reasons import Reason, Traffic
 from shoal.core.orchestrate.comparison import is_same_but_restarted
 from shoal.core.orchestrate.phase import is_under_way
-from shoal.core.orchestrate.spares import set_apart
 from shoal.core.orchestrate.traffic_switch import switches_at_once
 from shoal.core.paths.reports import failing_paths
 from shoal.core.view import SwarmView
-from shoal.model.base import replace
 from shoal.model.objects import Service, Task
 from shoal.model.specs import ServiceSpec
 
 
-def with_one_release(view: SwarmView, service: Service, tasks: list[Task], *, is_internal: bool) -> list[Task]:
-    """Return some tasks of a service. Those of any release but the one with most serving tasks are withheld."""
+def with_one_release(
+    view: SwarmView, service: Service, decisions: list[Traffic], *, is_internal: bool
+) -> list[Traffic]:
+    """Of the tasks that could serve, only those of the release with most of them do."""
     if not is_under_way(service) or not switches_at_once(service, is_internal=is_internal):
-        return tasks
-    spare_ids = {task.id for task in set_apart(view.tasks_of_service(service.id))[1]}
-    with_spares = (replace(task, withheld=False) if task.id in spare_ids else task for task in tasks)
-    releases = _ids_by_release(view, sorted(filter(is_serving, with_spares), key=lambda task: task.spec_version))
-    # across a broken path, any task may be the only one that a node reaches
-    if len(releases) < 2 or failing_paths(view):
-        return tasks
+        return decisions
+    able = {each.task.id: each.task for each in decisions if each.serves or _is_working_spare(each)}
+    releases = _ids_by_release(view, sorted(able.values(), key=lambda task: task.spec_version))
+    if len(releases) < 2:
+        return decisions
     # of two equal ones, the older release comes first, and so keeps the traffic
     chosen_ids = max(releases, key=len)
-    able_ids = set().union(*releases)
-    return [replace(task, withheld=task.id not in chosen_ids) if task.id in able_ids else task for task in tasks]
+    if _needs_others(view, {able[id_].node_id for id_ in chosen_ids}, {task.node_id for task in able.values()}):
+        return decisions
+
+    def decided(traffic: Traffic) -> Traffic:
+        if traffic.task.id in chosen_ids:
+            return traffic if traffic.serves else Traffic(traffic.task, Reason.WORKS)
+        return traffic.held_back(Reason.OTHER_RELEASE) if traffic.serves else traffic
+
+    return list(map(decided, decisions))
+
+
+def _is_working_spare(traffic: Traffic) -> bool:
+    return traffic.reason is Reason.SPARE and traffic.task.is_ready
+
+
+def _needs_others(view: SwarmView, chosen_node_ids: set[str], able_node_ids: set[str]) -> bool:
+    """Whether broken paths leave a node with only the tasks of another release."""
+    unreachable_ids: dict[str, set[str]] = defaultdict(set)
+    for path in failing_paths(view):
+        # a connection needs both directions
+        unreachable_ids[path.start.id].add(path.end.id)
+        unreachable_ids[path.end.id].add(path.start.id)
+    return any(chosen_node_ids <= ids and not able_node_ids <= ids for ids in unreachable_ids.values())
 
 
 def _ids_by_release(view: SwarmView, tasks: list[Task]) -> list[set[str]]:

@@ -8,33 +8,28 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from shoal.core.dispatch.ingress import is_serving
+from shoal.core.dispatch.traffic_reasons import Reason, Traffic
 from shoal.core.tasks.listening import is_partly_open
 from shoal.core.view import SwarmView
-from shoal.model.base import replace
-from shoal.model.objects import Task
-from shoal.model.states import TaskState
 
 
-def with_last_resorts(view: SwarmView, tasks: Iterable[Task]) -> list[Task]:
-    """Return some tasks of a service. If none serves, those that are partly open look as if they ran."""
-    tasks = list(tasks)
-    if any(map(is_serving, tasks)):
-        return tasks
-    return [_as_running(task) if _may_serve(view, task) else task for task in tasks]
+def with_last_resorts(view: SwarmView, decisions: Iterable[Traffic]) -> list[Traffic]:
+    """If none of these tasks of a service serves, those that are partly open do."""
+    decisions = list(decisions)
+    if any(each.serves for each in decisions):
+        return decisions
+    return [Traffic(each.task, Reason.LAST_RESORT) if _may_serve(view, each) else each for each in decisions]
 
 
-def with_last_resorts_by_node(view: SwarmView, tasks: Iterable[Task]) -> list[Task]:
+def with_last_resorts_by_node(view: SwarmView, decisions: Iterable[Traffic]) -> list[Traffic]:
     """Like `with_last_resorts`, for ports that only the tasks of the visitor's node answer."""
-    by_node: dict[str, list[Task]] = {}
-    for task in tasks:
-        by_node.setdefault(task.node_id, []).append(task)
-    return [task for own in by_node.values() for task in with_last_resorts(view, own)]
+    by_node: dict[str, list[Traffic]] = {}
+    for each in decisions:
+        by_node.setdefault(each.task.node_id, []).append(each)
+    return [each for own in by_node.values() for each in with_last_resorts(view, own)]
 
 
-def _may_serve(view: SwarmView, task: Task) -> bool:
-    return bool(task.awaited_ports) and task.is_wanted and is_partly_open(task, view.revision_of(task).spec)
-
-
-def _as_running(task: Task) -> Task:
-    return replace(task, status=replace(task.status, state=TaskState.RUNNING))
+def _may_serve(view: SwarmView, traffic: Traffic) -> bool:
+    task = traffic.task
+    awaits_ports = traffic.reason is Reason.NOT_READY and bool(task.awaited_ports)
+    return awaits_ports and is_partly_open(task, view.revision_of(task).spec)

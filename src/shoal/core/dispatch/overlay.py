@@ -9,7 +9,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from shoal.core.dispatch.ingress import awaits_health, is_placed, is_serving, prefers_near
+from shoal.core.dispatch.ingress import awaits_health, prefers_near, reachable
+from shoal.core.dispatch.traffic_reasons import Reason, Traffic, serving_tasks
 from shoal.core.members.primary import primary_of
 from shoal.core.networks.aliases import alias_ranks
 from shoal.core.networks.kinds import overlay_options
@@ -47,15 +48,15 @@ def overlay_service(
     network_id: str,
     service_id: str,
     service: Service | None,
-    tasks: Iterable[Task],
+    decisions: Iterable[Traffic],
     view: SwarmView,
 ) -> OverlayService | None:
     """Return a service's part of an overlay network, None if it has none.
 
     A removed service has no names or virtual addresses any more, but its last tasks stay reachable until they end.
     """
-    placed = sorted((task for task in tasks if is_placed(task)), key=lambda task: task.id)
-    found = (_endpoint(network_id, service, task, view) for task in placed)
+    placed = reachable(decisions)
+    found = (_endpoint(network_id, service, traffic, view) for traffic in placed)
     endpoints = _prefer_healthy([endpoint for endpoint in found if endpoint is not None], placed)
     if service is None:
         return OverlayService(service_id=service_id, endpoints=endpoints) if endpoints else None
@@ -64,10 +65,10 @@ def overlay_service(
     is_single = _is_single(view, service)
     if is_single and not any(each.serving for each in endpoints):
         # A database may be healthy only after another service has set it up. `service_healthy` is for those who wait.
-        wanted = {task.id for task in placed if task.is_wanted and not task.withheld}
+        wanted = {task.id for task, reason in placed if reason is Reason.NOT_READY}
         endpoints = tuple(replace(each, serving=each.awaits_health and each.task_id in wanted) for each in endpoints)
     # an alias lasts as long as a task that was created with it serves
-    serving = {task.spec_version: task for task in placed if is_serving(task)}
+    serving = {task.spec_version: task for task in serving_tasks(placed)}
     specs = (service.spec, *(view.revision_of(task).spec for task in serving.values()))
     attachments = [each for spec in specs for each in spec.task_template.networks if each.target == network_id]
     virtual_ips = tuple(
@@ -97,9 +98,10 @@ def _is_single(view: SwarmView, service: Service) -> bool:
 
 
 def _with_roles(
-    view: SwarmView, service: Service, endpoints: Iterable[OverlayEndpoint], tasks: list[Task]
+    view: SwarmView, service: Service, endpoints: Iterable[OverlayEndpoint], decisions: list[Traffic]
 ) -> tuple[OverlayEndpoint, ...]:
     primary = primary_of(view, service.id)
+    tasks = (each.task for each in decisions if not each.is_ending)
     ready = {task.id for task in all_as_reachable(tasks, view) if task.is_wanted and task.is_ready}
     return tuple(
         replace(
@@ -111,13 +113,15 @@ def _with_roles(
     )
 
 
-def _endpoint(network_id: str, service: Service | None, task: Task, view: SwarmView) -> OverlayEndpoint | None:
+def _endpoint(network_id: str, service: Service | None, traffic: Traffic, view: SwarmView) -> OverlayEndpoint | None:
+    task = traffic.task
     node = view.node(task.node_id)
     attachment = next((each for each in task.attachments if each.network_id == network_id), None)
     if attachment is None or node is None or not attachment.addresses:
         return None
     hostname = host_name(task, view.revision_of(task), node.description) if service is not None else ""
-    serving = (service is not None or task.container is not None) and is_serving(task)
+    serving = (service is not None or task.container is not None) and traffic.serves
+    has_early_name = not serving and not traffic.is_ending and task.status.state >= TaskState.STARTING
     return OverlayEndpoint(
         task_id=task.id,
         name=_name(service, task),
@@ -125,14 +129,14 @@ def _endpoint(network_id: str, service: Service | None, task: Task, view: SwarmV
         node_number=node.number,
         aliases=_aliases(task, hostname),
         serving=serving,
-        early_name=hostname if not serving and task.is_wanted and task.status.state >= TaskState.STARTING else "",
-        awaits_health=awaits_health(task),
+        early_name=hostname if has_early_name else "",
+        awaits_health=awaits_health(task) and not traffic.counts_as_running,
     )
 
 
-def _prefer_healthy(endpoints: list[OverlayEndpoint], tasks: Iterable[Task]) -> tuple[OverlayEndpoint, ...]:
+def _prefer_healthy(endpoints: list[OverlayEndpoint], decisions: Iterable[Traffic]) -> tuple[OverlayEndpoint, ...]:
     """Take the early name from tasks that aren't healthy, if a healthy one that an update withholds has it too."""
-    healthy = {task.id for task in tasks if task.status.state == TaskState.RUNNING}
+    healthy = {each.task.id for each in decisions if each.counts_as_running}
     taken = {each.early_name for each in endpoints if each.early_name and each.task_id in healthy}
     return tuple(
         replace(each, early_name="") if each.early_name in taken and each.task_id not in healthy else each

@@ -6,8 +6,9 @@ import base64
 import contextlib
 from collections.abc import Mapping, Sequence
 
-from shoal.core.dispatch.ingress import awaits_health, is_serving, mesh_address, prefers_near
-from shoal.core.dispatch.traffic import tasks_for_traffic
+from shoal.core.dispatch.ingress import awaits_health, mesh_address, prefers_near
+from shoal.core.dispatch.traffic import traffic_of
+from shoal.core.dispatch.traffic_reasons import serving_tasks
 from shoal.core.orchestrate.comparison import replaces_all_tasks
 from shoal.core.orchestrate.phase import is_canary_phase
 from shoal.core.orchestrate.ports.route_ports import routed_revisions
@@ -89,7 +90,7 @@ def routes_of(view: RouteView, service: Service) -> tuple[HttpRoute, ...]:
 
 
 def _serving(view: RouteView, service: Service) -> list[Task]:
-    tasks = (task for task in tasks_for_traffic(view, service.id) if is_serving(task) and mesh_address(task))
+    tasks = filter(mesh_address, serving_tasks(traffic_of(view, service.id)))
     return sorted(tasks, key=lambda task: task.id)
 
 

@@ -21,9 +21,11 @@ from shoal.core.dispatch.overlay import (
     overlay_service,
     peer_of,
 )
-from shoal.core.dispatch.traffic import tasks_for_traffic
+from shoal.core.dispatch.traffic import traffic_of
+from shoal.core.dispatch.traffic_reasons import Share
 from shoal.core.networks.keys import is_encrypted
 from shoal.core.networks.kinds import OVERLAY_DRIVER, is_overlay
+from shoal.core.orchestrate.phase import is_under_way
 from shoal.core.paths.reports import PATH_REPORTS, failing_paths
 from shoal.core.settings.service import is_routed
 from shoal.core.tasks.reachability import is_down
@@ -60,7 +62,7 @@ class NetworkFeed:
     """The desired network state of all nodes, as of `version`."""
 
     def __init__(self, store: Store, kept_ids: Container[str] = ()) -> None:
-        """`kept_ids`: see `tasks_for_traffic`. Its owner changes it, and names the services to `update`."""
+        """`kept_ids`: see `traffic_of`. Its owner changes it, and names the services to `update`."""
         self._store = store
         self._kept_ids = kept_ids
         self._published: dict[str, Published] = {}
@@ -213,7 +215,7 @@ class NetworkFeed:
         published = Published()
         is_reached = any(requested_ingress_ports(spec) or is_routed(spec.labels) for spec in _specs(view, service_id))
         if network is not None and (is_reached or before != published):
-            published = publish(view.service(service_id), tasks_for_traffic(view, service_id), view, network.id)
+            published = publish(view.service(service_id), traffic_of(view, service_id), view, network.id)
         if published == Published():
             self._published.pop(service_id, None)
         else:
@@ -243,14 +245,15 @@ class NetworkFeed:
             and not any(spec.task_template.networks for spec in _specs(view, service_id))
         ):
             return
-        tasks = tasks_for_traffic(view, service_id, is_internal=True, kept_ids=self._kept_ids)
+        decisions = traffic_of(view, service_id, is_internal=True, kept_ids=self._kept_ids)
+        tasks = (each.task for each in decisions if each.share is not Share.IS_RESET)
         attached = (each.network_id for task in tasks for each in task.attachments if each.driver == OVERLAY_DRIVER)
         now: set[str] = set()
         for network_id in dict.fromkeys((*before, *targets, *attached)):
             network = view.get(Network, network_id)
             found = None
             if network is not None and is_overlay(network):
-                found = overlay_service(network_id, service_id, service, tasks, view)
+                found = overlay_service(network_id, service_id, service, decisions, view)
             services = self._overlays.get(network_id, {})
             if found is not None:
                 now.add(network_id)
@@ -319,6 +322,8 @@ def _services_of(view: View, batch: ChangeBatch) -> Iterator[str]:
         # their tasks keep their connections while any node still reaches them
         for node in filter(is_down, view.nodes()):
             yield from (task.service_id for task in view.tasks_of_node(node.id))
+        # a node may need the tasks of both releases now, or no longer
+        yield from (service.id for service in view.services() if is_under_way(service))
 
 
 def _is_path_report(change: Change) -> bool:

@@ -7,6 +7,7 @@ import pytest
 from shoal.core.allocate.attachments import attachment_task, check_attachable, choose_addresses
 from shoal.core.dispatch.assign import SentAssignments, diff
 from shoal.core.dispatch.overlay import overlay_service
+from shoal.core.dispatch.traffic_reasons import own_traffic
 from shoal.core.networks.kinds import PREDEFINED_BY_NAME
 from shoal.core.standalone.network import (
     attachment_of,
@@ -77,7 +78,9 @@ def test_addresses_that_cannot_be(asked, used, error, text):
 
 def test_what_nodes_are_told_of_a_container():
     task = attachment_task("t", "n", NETWORK, ("10.0.1.5/29",), CONTAINER, 1)
-    found = overlay_service("net", "t", None, [task], view_with(node=lambda _id: Node(id="n", number=3)))
+    found = overlay_service(
+        "net", "t", None, map(own_traffic, [task]), view_with(node=lambda _id: Node(id="n", number=3))
+    )
     endpoint = OverlayEndpoint(
         task_id="t",
         name="one",

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from shoal.core.dispatch.overlay import overlay_service
+from shoal.core.dispatch.traffic_reasons import own_traffic
 from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec
 from shoal.model.netstate import Overlay, OverlayUpdate
@@ -50,7 +51,7 @@ def service(host_names, *tasks, name="db", stack=""):
         return Revision(id="r", service_id=name, spec_version=each.spec_version, spec=specs[each.spec_version])
 
     view = view_with(node=lambda _id: NODE, revision_of=revision_of, record=lambda _id: None, records=lambda _topic: ())
-    return overlay_service("n", name, Service(id=name, spec=specs[-1]), tasks, view)
+    return overlay_service("n", name, Service(id=name, spec=specs[-1]), map(own_traffic, tasks), view)
 
 
 def resolve(name, *services, asker=""):
@@ -169,7 +170,7 @@ def test_a_network_learns_nothing_of_a_services_other_networks():
     revision = Revision(id="r", service_id="s", spec_version=0, spec=spec)
     view = view_with(node=lambda _id: NODE, revision_of=lambda _task: revision, record=lambda _id: None)
     sent = overlay_service(
-        "n", "s", Service(id="s", spec=spec, endpoint=Endpoint(virtual_ips=virtual_ips)), tasks, view
+        "n", "s", Service(id="s", spec=spec, endpoint=Endpoint(virtual_ips=virtual_ips)), map(own_traffic, tasks), view
     )
     assert (sent.names, sent.virtual_ips) == (("db", "on-n"), ("10.0.0.2",))
     assert [(each.addresses, each.aliases, each.early_name) for each in sent.endpoints] == [
@@ -179,7 +180,8 @@ def test_a_network_learns_nothing_of_a_services_other_networks():
 
 def test_the_tasks_of_a_removed_service_stay_reachable_without_a_name():
     view = view_with(node=lambda _id: NODE)
-    assert [(each.name, each.serving) for each in overlay_service("n", "s", None, [task(7)], view).endpoints] == [
-        ("", False)
-    ]
+    assert [
+        (each.name, each.serving)
+        for each in overlay_service("n", "s", None, map(own_traffic, [task(7)]), view).endpoints
+    ] == [("", False)]
     assert overlay_service("n", "s", None, [], view) is None

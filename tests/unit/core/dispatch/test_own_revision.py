@@ -5,6 +5,7 @@ import pytest
 from shoal.core.dispatch.ingress import mesh_ports, publish
 from shoal.core.dispatch.overlay import overlay_service
 from shoal.core.dispatch.routes import routes_of
+from shoal.core.dispatch.traffic_reasons import own_traffic
 from shoal.model.actions import Create
 from shoal.model.base import replace
 from shoal.model.netstate import IngressState
@@ -31,7 +32,10 @@ def release(swarm, id_, change, image=BAD_IMAGE):
 
 
 def mesh(swarm, has_routes=False):
-    services = [publish(each, swarm.tasks(each.id), swarm.view, "ingress-id") for each in swarm.view.services()]
+    services = [
+        publish(each, map(own_traffic, swarm.tasks(each.id)), swarm.view, "ingress-id")
+        for each in swarm.view.services()
+    ]
     return {port.published_port: port for port in mesh_ports(services, has_routes) if port.protocol == "tcp"}
 
 
@@ -91,7 +95,7 @@ def test_a_retired_port_stays_limited_and_gives_way():
 )
 def test_old_tasks_keep_their_names_and_their_virtual_address(change):
     def seen():
-        found = overlay_service("n", id_, swarm.service(id_), swarm.tasks(id_), swarm.view)
+        found = overlay_service("n", id_, swarm.service(id_), map(own_traffic, swarm.tasks(id_)), swarm.view)
         return found and (found.names, found.virtual_ips)
 
     swarm = ReleasingSwarm()

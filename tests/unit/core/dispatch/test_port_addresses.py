@@ -3,6 +3,7 @@
 import pytest
 
 from shoal.core.dispatch.ingress import publish
+from shoal.core.dispatch.traffic_reasons import own_traffic
 from shoal.core.validation.service import prepare_service
 from shoal.errors import InvalidArgument
 from shoal.model.base import replace
@@ -29,7 +30,7 @@ def test_each_port_of_the_mesh_has_its_own_addresses_and_a_change_replaces_no_ta
     udp = PortConfig(protocol="udp", target_port=80, published_port=8080)
     id_ = swarm.launch(publishing("127.0.0.1:8080, [::1]:8080/tcp, 10.1.1.1::80", *ports, udp))
     running = swarm.running(id_)
-    published = publish(swarm.service(id_), running, swarm.view, "ingress-id").ports
+    published = publish(swarm.service(id_), map(own_traffic, running), swarm.view, "ingress-id").ports
     assert [(port.published_port, port.host_addresses) for port in published] == [
         (8080, ("127.0.0.1", "::1")), (8081, ()), (30000, ("10.1.1.1",)), (8080, ()),
     ]  # fmt: skip

@@ -4,8 +4,8 @@ import pytest
 
 from shoal.core.cluster.shutdown import connected_status
 from shoal.core.cluster.sick_nodes import DISK_FAULTS
-from shoal.core.dispatch.ingress import is_serving
-from shoal.core.dispatch.traffic import surely_serves_outside, tasks_for_traffic
+from shoal.core.dispatch.traffic import surely_serves_outside, traffic_of
+from shoal.core.dispatch.traffic_reasons import Share
 from shoal.core.tasks.silent_nodes import NODE_SILENCES, NodeSilence
 from shoal.model.actions import PatchNode
 from shoal.model.base import replace
@@ -30,8 +30,8 @@ def with_first_node(status, spec):
 
 
 def fate(swarm, task, is_internal=False):
-    seen = {each.id: each for each in tasks_for_traffic(swarm.view, task.service_id, is_internal=is_internal)}
-    return "reset" if task.id not in seen else "serves" if is_serving(seen[task.id]) else "reachable"
+    seen = {each.task.id: each.share for each in traffic_of(swarm.view, task.service_id, is_internal=is_internal)}
+    return {Share.IS_RESET: "reset", Share.SERVES: "serves", Share.KEEPS_CONNECTIONS: "reachable"}[seen[task.id]]
 
 
 @pytest.mark.parametrize(

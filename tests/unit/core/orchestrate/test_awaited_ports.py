@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from shoal.core.dispatch.ingress import publish
+from shoal.core.dispatch.traffic_reasons import own_traffic
 from shoal.core.orchestrate.ports.awaited_ports import RESTART_TIMEOUT_NS, with_awaited_ports
 from shoal.core.tasks.listening import IMAGE_PORT, MAX_PORTS_REPORTED, ports_to_await, reported_ports
 from shoal.model.actions import Create
@@ -169,7 +170,7 @@ def test_a_published_port_prefers_the_tasks_that_listen(listening, count):
     swarm, id_ = site(2)
     pairs = zip(swarm.running(id_), listening, strict=True)
     tasks = [replace(task, status=replace(task.status, listening_ports=ports)) for task, ports in pairs]
-    port = publish(swarm.service(id_), tasks, swarm.view, "ingress-id").ports[0]
+    port = publish(swarm.service(id_), map(own_traffic, tasks), swarm.view, "ingress-id").ports[0]
     assert [each.task_id for each in port.backends] == [task.id for task in tasks[:count]]
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from shoal.core.dispatch.ingress import is_serving, publish
 from shoal.core.dispatch.overlay import overlay_service
+from shoal.core.dispatch.traffic_reasons import own_traffic
 from shoal.core.validation.service import prepare_service
 from shoal.errors import InvalidArgument
 from shoal.manager.control.service_plans import promotion_of
@@ -70,10 +71,10 @@ def test_what_is_withheld_is_in_no_name_no_balancer_and_no_port_but_reached() ->
     swarm.pass_seconds(10)
     tasks, service = swarm.tasks(id_), swarm.service(id_)
     blue = {task.id for task in swarm.running(id_) if not task.withheld}
-    published = publish(service, tasks, swarm.view, "ingress-id")
+    published = publish(service, map(own_traffic, tasks), swarm.view, "ingress-id")
     assert [{each.task_id for each in port.backends} for port in published.ports] == [blue]
     assert len(published.endpoints) == 4
-    overlay = overlay_service("ingress-id", id_, service, tasks, swarm.view)
+    overlay = overlay_service("ingress-id", id_, service, map(own_traffic, tasks), swarm.view)
     assert overlay is not None
     assert {each.task_id for each in overlay.endpoints if each.serving} == blue
     assert len(overlay.endpoints) == 4
