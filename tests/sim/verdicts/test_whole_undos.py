@@ -42,13 +42,17 @@ def test_a_rollback_whose_site_crashes_before_the_verdict_is_not_live(swarm):
 
 
 @pytest.mark.parametrize("entrance", ["route", "port"])
-def test_a_site_whose_entrance_has_gone_with_a_failed_proxy_is_reported(swarm, entrance):
+def test_a_site_gets_its_entrance_back_from_a_failed_proxy(swarm, entrance):
     front = site if entrance == "route" else published
     deploy(swarm, "--accept-losses", app=front(1, **DATABASE))
     app = service(2, variables=["PORT=80", "LISTENS_IN=0.1"], **DATABASE)
     printed = deploy(swarm, app=app, proxy=front(2, "crash:1"), fails=True)
-    assert "rollback --to 1" in verdict(printed)
-    assert "half changed" in str(alarms(swarm))
+    assert "keeps the new release" in printed
+    assert "half changed" not in str(alarms(swarm))
+    swarm.pass_seconds(30)
+    (port,) = swarm.hosts["h1"].kernel.ingress.ports or [None]
+    assert answers(swarm) == [2] if entrance == "route" else port.backends
+    assert releases_of(swarm, "app") == [2]
     swarm.shoal("rollback --to 1 --accept-losses")
     ports = [port for found in swarm.get("/services") for port in found["Endpoint"].get("Ports") or ()]
     assert answers(swarm) if entrance == "route" else ports, (verdict(printed), alarms(swarm))

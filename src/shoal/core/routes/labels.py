@@ -101,6 +101,10 @@ class Routing(Struct):
         return self.certificate.removeprefix(SECRET) if self.certificate.startswith(SECRET) else ""
 
 
+def is_route_label(label: str) -> bool:
+    return label.lower().startswith(_PREFIXES)
+
+
 def routing_of(labels: Mapping[str, str]) -> Routing | None:
     """Return the routes of stored labels; None if there are none, or only a later version understands them."""
     if not is_routed(labels):

@@ -7,7 +7,7 @@ from itertools import islice
 
 from shoal.core.deployments import history
 from shoal.core.deployments.folder_versions import are_being_applied
-from shoal.core.deployments.kept_services import lost_route_or_port
+from shoal.core.deployments.kept_services import lost_route_or_port, returned_entrances
 from shoal.core.deployments.phases import Event, advance
 from shoal.core.deployments.pruning import plan_pruning
 from shoal.core.deployments.refused_return import RefusedReturn, find_refused_return
@@ -117,6 +117,8 @@ def _undo(
     restoring.withdraw(deployment.stack, unreturned, single_runs)
     if not deployment.state.returned and failure.service not in state.kept:
         restoring.blame(failure, returned, deployment.number)
+    if not restoring.steps and not undoing.undecided:
+        restoring.restore(returned_entrances(restoring.view, target.changes, state.kept), now_ns)
     is_settled = not restoring.actions and not are_being_applied(view, deployment.stack, now_ns)
     if not restoring.steps and not undoing.undecided and is_settled:
         obstacles = [*filter(None, [state.obstacle]), *restoring.refusals]
