@@ -89,3 +89,15 @@ def test_a_route_leads_only_to_a_port_that_is_open(swarm, port, routed):
     assert answers(swarm) == routed
     assert releases_behind(swarm, 8443) == [2]
     assert any(each.cause == "route-without-tasks" for each in swarm.findings()) is (not routed)
+
+
+@pytest.mark.parametrize(("addition", "open_ports"), [("", [8080]), ("--publish-add 9191:81", [8080, 9090, 9191])])
+def test_a_failed_update_keeps_no_removed_port_open_in_silence(swarm, addition, open_ports):
+    flags = "-p 8080:80 -p 9090:81 --env PORT=80 --env SECOND_PORT=81 --env LISTENS_IN=1 --update-order start-first"
+    swarm.start("web", f"{flags} --update-failure-action pause")
+    swarm.shoal(f"service update --publish-rm 81 {addition} --env-add FLAW=crash:0.5 web", fails=True)
+    swarm.pass_seconds(30)
+    ports = swarm.hosts["h1"].kernel.ingress.ports
+    assert [port.published_port for port in ports] == open_ports
+    assert ports[0].backends
+    assert ("still answer at port 9090" in swarm.shoal("status", fails=True)) == bool(addition)

@@ -8,7 +8,8 @@ from shoal.core.allocate.plan import dynamic_ports_of, ingress_ports, requested_
 from shoal.core.allocate.ports import with_numbers
 from shoal.core.dispatch.traffic_reasons import Share, Traffic, serving_tasks
 from shoal.core.members.primary import primary_of
-from shoal.core.orchestrate.phase import is_canary_phase
+from shoal.core.orchestrate.phase import is_canary_phase, phase_of
+from shoal.core.routes.labels import routing_of
 from shoal.core.services.port_addresses import addresses_of
 from shoal.core.settings.service import BALANCING, INGRESS_POLICY
 from shoal.core.view import SwarmView
@@ -17,7 +18,7 @@ from shoal.model.netstate import Backend, IngressPort
 from shoal.model.objects import Node, Service, Task
 from shoal.model.routes import HTTP_PORT, HTTPS_PORT
 from shoal.model.specs import PortConfig, ServiceSpec
-from shoal.model.states import TaskState
+from shoal.model.states import Phase, TaskState
 
 # by protocol and published number
 _Ports = dict[tuple[str, int], PortConfig]
@@ -92,7 +93,10 @@ def publish(
     current = {_key(port): port for port in ingress_ports(service.endpoint.ports) if port.published_port}
     serving = [(task, backend) for task in serving_tasks(placed) if (backend := backends[task.id]) is not None]
     own = _ports_by_revision(view, service, [task for task, _ in serving])
-    retired = {key: port for ports in own.values() for key, port in ports.items() if key not in current}
+    # a paused update may stay so for weeks, and must not keep a port open that somebody has closed
+    examples = {task.spec_version: task for task, _ in serving}
+    keeping = [own[version] for version, task in examples.items() if not _has_only_closed(view, service, task)]
+    retired = {key: port for ports in keeping for key, port in ports.items() if key not in current}
     candidates = [(backend, own[task.spec_version]) for task, backend in serving]
     listening = [
         (backend, own[task.spec_version]) for task, backend in serving if _listens(task, own[task.spec_version])
@@ -125,6 +129,16 @@ def mesh_ports(services: Collection[Published], has_routes: bool) -> list[Ingres
     ports = {_key(port): port for each in services for port in each.retired_ports if _key(port) not in for_gateway}
     ports |= {_key(port): port for each in services for port in each.ports}
     return [ports[key] for key in sorted(ports)]
+
+
+def _has_only_closed(view: SwarmView, service: Service, task: Task) -> bool:
+    """Whether an update has paused, and offers a task's clients no new port or route in the place of a removed one."""
+    return phase_of(service) == Phase.PAUSED and _entrances(service.spec) <= _entrances(view.revision_of(task).spec)
+
+
+def _entrances(spec: ServiceSpec) -> set[object]:
+    routing = routing_of(spec.labels)
+    return {*(spec.endpoint_spec.ports if spec.endpoint_spec else ()), *(routing.routes if routing else ())}
 
 
 def _listens(task: Task, ports: _Ports) -> bool:

@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 
 from shoal.core.deployments.history import last_deployment
+from shoal.core.dispatch.ingress import publish
+from shoal.core.dispatch.traffic_reasons import own_traffic
 from shoal.core.orchestrate.phase import awaits_promotion, is_halted, is_rollback, is_under_way
 from shoal.core.orchestrate.trial import has_failed
 from shoal.core.services.stack import stack_label
@@ -16,6 +18,7 @@ from shoal.core.status.failed_tasks import cause_of, last_changed, remedy_for
 from shoal.core.status.notifications.waits import Waits
 from shoal.core.status.planned import awaits_service, fails_health_check, is_unplaceable
 from shoal.core.tasks.finishing import MAX_JOB_NS, is_finishing
+from shoal.core.tasks.listening import ports_text
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
 from shoal.model.deployments import DeploymentPhase
@@ -40,7 +43,7 @@ def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Fin
         # only its end shows whether this release does better than the last
         return undecided(RELEASE, service.id)
     if is_halted(service) and (not awaits_promotion(service) or status.promotion == Promotion.HELD):
-        row, text = causes.PAUSED_RELEASE, status.message
+        row, text = causes.PAUSED_RELEASE, status.message + _retired_ports_text(view, service, tasks)
     elif is_rollback(service) and status.cause:
         row, text = causes.UNDONE_RELEASE, status.cause
     else:
@@ -71,6 +74,14 @@ def release_finding(view: SwarmView, service: Service, tasks: list[Task]) -> Fin
         stack=stack if is_deployed else "",
         alone="" if is_deployed else service.spec.name,
     )
+
+
+def _retired_ports_text(view: SwarmView, service: Service, tasks: list[Task]) -> str:
+    """Name the ports that a release has replaced. They stay open for the old tasks, but no list has them."""
+    mesh_id = next((each.network_id for task in tasks for each in task.attachments if not each.driver), "")
+    retired = publish(service, map(own_traffic, tasks), view, mesh_id).retired_ports
+    numbers = ports_text({port.published_port for port in retired})
+    return f"; its old tasks still answer at port {numbers}" if retired else ""
 
 
 def _with_cause(text: str, error: str, cause: str) -> str:

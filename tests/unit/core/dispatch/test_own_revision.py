@@ -48,7 +48,6 @@ def mesh(swarm, has_routes=False):
         publishing(9090, 80),
         publishing(8080, 80, protocol="udp"),
         publishing(8080, 80, publish_mode="host"),
-        endpoint(),
     ],
 )
 def test_old_tasks_keep_their_port_until_they_are_replaced(requested, number, change):
@@ -83,9 +82,9 @@ def test_a_retired_port_stays_limited_and_gives_way():
     swarm = ReleasingSwarm()
     id_ = swarm.launch(publishing(80, 80)(WEB))
     swarm.update(id_, labelled(**{"shoal.port-addresses": "127.0.0.1:80"}))
-    release(swarm, id_, lambda _spec: WEB)
+    release(swarm, id_, lambda _spec: publishing(9090, 80)(WEB))
     assert mesh(swarm)[80].host_addresses == ("127.0.0.1",)
-    assert mesh(swarm, has_routes=True) == {}
+    assert 80 not in mesh(swarm, has_routes=True)
     other = swarm.launch(publishing(80, 80)(service_spec("other")))
     assert mesh(swarm)[80].service_id == other
 
