@@ -1,4 +1,4 @@
-"""Two early health checks stand for a regular one, but only if that would miss the progress deadline."""
+"""Two early health checks stand for a regular one, but only if that is more than a minute away."""
 
 import pytest
 
@@ -31,10 +31,26 @@ def test_one_early_check_is_not_enough(swarm, monkeypatch):
     assert "until it passes another health check" in said
 
 
-def test_a_regular_check_is_awaited_if_there_is_time_for_it(swarm, monkeypatch):
+@pytest.mark.parametrize(("interval", "is_awaited"), [("1m", True), ("2m", False), ("9m", False)])
+def test_a_regular_check_is_awaited_only_if_it_comes_soon(swarm, monkeypatch, interval, is_awaited):
     pass_early_checks(monkeypatch, twice=True)
-    db = service(1, **DATA, healthcheck={"test": "true", "interval": "9m"})
-    assert "until it passes another health check" in deploy(swarm, "--timeout 1m", db=db, fails=True)
+    deploy(
+        swarm,
+        "--timeout 50s",
+        db=service(1, **DATA, healthcheck={"test": "true", "interval": interval}),
+        fails=is_awaited,
+    )
+
+
+def test_a_task_that_awaits_its_second_check_is_not_called_down(swarm, monkeypatch):
+    pass_early_checks(monkeypatch, twice=True)
+    db = service(1, **OWN_UPDATES, **HOURLY)
+    deploy(swarm, db=db, app=service(1))
+    pass_early_checks(monkeypatch, twice=False)
+    (host,) = swarm.places("shop_db")
+    swarm.shoal(f"node update --availability drain {host.name}")
+    swarm.pass_seconds(20)
+    assert "shop_db" not in deploy(swarm, db=db, app=service(2))
 
 
 def test_updates_and_dependent_services_go_on(swarm, monkeypatch):

@@ -15,6 +15,7 @@ DEFAULT_RETRIES = 3
 EARLY_INTERVAL_SECONDS = 2.0
 # With a long interval, a second early check shows as much as the first regular one does by default.
 RECHECK_INTERVAL_SECONDS = DEFAULT_INTERVAL_NS / SECOND_NS
+MAX_AWAITED_INTERVAL_NS = 2 * DEFAULT_INTERVAL_NS
 RESULTS_KEPT = 5
 MAX_OUTPUT_BYTES = 4096
 # Later checks vary by up to this fraction of the interval, so that thousands started together spread out.
@@ -100,10 +101,10 @@ def awaits_recheck(health: Health) -> bool:
 
 
 def is_confirmed(check: Check, health: Health, progress_deadline_ns: int) -> bool:
-    """Whether a regular check has succeeded, or a second early one where the deadline leaves no time for that."""
+    """Whether a regular check has succeeded, or a second early one where that would take too long."""
     if health.status != HealthStatus.HEALTHY:
         return False
-    is_interval_too_long = check.interval_ns >= progress_deadline_ns
+    is_interval_too_long = check.interval_ns > min(MAX_AWAITED_INTERVAL_NS, progress_deadline_ns // 2)
     return not health.is_provisional or (health.is_rechecked and is_interval_too_long)
 
 

@@ -195,6 +195,7 @@ class ServiceReporter:
         """Return why no task works although one should, of whichever release; empty if one does."""
         # a task that keeps crashing runs now and then
         works = any(self._has_passed(task, is_monitored=not task.failures_before) for task in self._present)
+        works = works or any(task.status.is_provisional and self._works(task) for task in self._present)
         if works and self._away() and not self._has_quorum():
             return f"{self._count_text()}, which is too few to serve"
         if works or not self.is_meant_to_run():
