@@ -213,7 +213,10 @@ def _measure_untouched(context: UpdateContext, task: Task, verdict: Verdict, bef
 
 def _next_trial(context: UpdateContext, before: SlotTrial, task: Task, verdict: Verdict) -> SlotTrial:
     """Return a trial with a new verdict. The deadline runs while the slot doesn't work, or keeps breaking."""
-    setback_count = min(before.setback_count + (before.verdict.is_working > verdict.is_working), MAX_SETBACKS)
+    # a task may also end before it was ever seen to work
+    has_failed_at_once = (before.verdict, verdict) == (Verdict.PENDING, Verdict.FAILED)
+    is_setback = before.verdict.is_working > verdict.is_working or has_failed_at_once
+    setback_count = min(before.setback_count + is_setback, MAX_SETBACKS)
     if verdict == Verdict.PASSED and task.ready_since_ns + context.progress_deadline_ns <= context.now_ns:
         setback_count = 0
     is_relieved = verdict.is_working and setback_count < MAX_SETBACKS
