@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -51,6 +52,18 @@ def leaving_no_orphan(*command: str) -> Iterator[tuple[int, subprocess.Popen]]:
 )
 def test_a_command_ends_without_orphans(command):
     with leaving_no_orphan(*command) as (pid, _):
+        asyncio.run(process_tree.kill_tree(pid))
+
+
+@pytest.mark.parametrize(
+    "wrapper", [(), ("flock", "/dev/null"), ("su", "root", "-c", 'exec "$0" "$@"', "--"), ("timeout", "700")]
+)
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+@pytest.mark.parametrize("loop", ["until sleep 700; do sleep 1; done", "(while :; do sleep 700; done); true"])
+def test_a_loop_ends_without_orphans(wrapper, shell, loop):
+    if "su" in wrapper and os.getuid():
+        wrapper = ("setsid", "--fork", "--wait")
+    with leaving_no_orphan(*wrapper, shell, "-c", f"echo ready; {loop}") as (pid, _):
         asyncio.run(process_tree.kill_tree(pid))
 
 
