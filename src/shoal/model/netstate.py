@@ -359,6 +359,9 @@ class Connection(Struct):
     received_bytes: int = 0
     # if it comes from a node's gateway: that end's port; else 0
     gateway_port: int = 0
+    # unused, but the list of stable fields has them
+    received_segments: int = 0
+    unsent_bytes: int = 0
 
 
 class GatewayNetwork(Struct):

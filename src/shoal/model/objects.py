@@ -331,8 +331,7 @@ class TaskStatus(Struct):
     exposed_port: int = 0
     # its image names no single port, so `exposed_port` follows the port that it opens
     finds_its_port: bool = False
-    # while that port is a guess: those that have answered HTTP
-    http_ports: tuple[int, ...] = ()
+    http_ports: tuple[int, ...] = ()  # while that port is a guess: those that have answered HTTP
     # if it has routes or published ports: the TCP ports that it was seen to listen on; None: its node doesn't say
     listening_ports: tuple[int, ...] | None = None
     # if its spec names a tag that may move: the image that it got
@@ -361,8 +360,7 @@ class TaskStatus(Struct):
     # what it passes on to the next task of its slot; see core/tasks/identity.py
     hostname: str = ""
     lifetime: Lifetime = Lifetime.UNKNOWN
-    # while it stays STARTING because an old task answers better
-    bad_page: BadPage | None = None
+    bad_page: BadPage | None = None  # while it stays STARTING because an old task answers better
     # a `TaskCause`, if one fits; `err` or `message` has the same in words
     cause: str = ""
 
