@@ -233,9 +233,9 @@ def test_a_writer_that_can_not_stop_is_waited_for(swarm, monkeypatch, ending):
     (host,) = writers(swarm)
     stop, is_reached = host.engine.stop, asyncio.Event()
 
-    async def stop_later(*arguments):
+    async def stop_later(*arguments, **options):
         await is_reached.wait()
-        await stop(*arguments)
+        await stop(*arguments, **options)
 
     monkeypatch.setattr(host.engine, "stop", stop_later)
     swarm.shoal(f"node update --availability drain {host.name}")

@@ -28,9 +28,9 @@ CHANGES = {
 def stop_slowly(bench) -> asyncio.Event:
     may_end, stop = asyncio.Event(), bench.engine.stop
 
-    async def slow_stop(*arguments):
+    async def slow_stop(*arguments, **options):
         await may_end.wait()
-        await stop(*arguments)
+        await stop(*arguments, **options)
 
     bench.engine.stop = slow_stop
     return may_end
