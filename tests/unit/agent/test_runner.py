@@ -282,7 +282,7 @@ def test_container_may_be_removed_while_its_task_stops(at: str, monkeypatch: pyt
         running = asyncio.create_task(runner.run())
         await bench.until(lambda: runner.status.state == S.RUNNING)
 
-        async def gone(*_: object) -> None:
+        async def gone(*_: object, **_options: object) -> None:
             await bench.engine.remove(bench.engine.list()[0].id, force=True)
             raise NotFound("No such container")
 

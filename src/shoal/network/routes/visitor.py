@@ -40,14 +40,19 @@ async def request_page(host: str, path: str, port: int = HTTPS_PORT) -> SiteAnsw
         return None
 
 
-async def request_task(request: TaskRequest, channel: socket.socket) -> SiteAnswer:
-    """`channel`: an unconnected socket of the namespace from which the task is reached. Only HTTP is an answer."""
+async def request_task(request: TaskRequest, channel: socket.socket) -> SiteAnswer | None:
+    """`channel`: an unconnected socket of the namespace from which the task is reached.
+
+    A gateway needs HTTP. Another proxy may understand a reply in another protocol, so that gives None.
+    """
     headers = _FORWARDED | {"x-forwarded-host": request.host} | request.headers
     url = f"{request.protocol}://{request.address}:{request.port}{request.path}"
     try:
         if request.protocol == "h2c":
             return await _greet_in_http2(request, channel)
         return await _get(url, request.host, headers, socket_factory=lambda _address: channel)
+    except aiohttp.ClientResponseError:
+        return SiteAnswer(status=0) if request.is_from_gateway else None
     except (aiohttp.ClientError, OSError):
         return SiteAnswer(status=0)
 
