@@ -213,8 +213,8 @@ def _measure_untouched(context: UpdateContext, task: Task, verdict: Verdict, bef
 
 def _next_trial(context: UpdateContext, before: SlotTrial, task: Task, verdict: Verdict) -> SlotTrial:
     """Return a trial with a new verdict. The deadline runs while the slot doesn't work, or keeps breaking."""
-    # a task may also end before it was ever seen to work
-    has_failed_at_once = (before.verdict, verdict) == (Verdict.PENDING, Verdict.FAILED)
+    # A task may also end before it was ever seen to work. With `continue`, a release in which all do so would spread.
+    has_failed_at_once = (before.verdict, verdict) == (Verdict.PENDING, Verdict.FAILED) and _is_within_ratio(context)
     is_setback = before.verdict.is_working > verdict.is_working or has_failed_at_once
     setback_count = min(before.setback_count + is_setback, MAX_SETBACKS)
     if verdict == Verdict.PASSED and task.ready_since_ns + context.progress_deadline_ns <= context.now_ns:
@@ -222,6 +222,10 @@ def _next_trial(context: UpdateContext, before: SlotTrial, task: Task, verdict: 
     is_relieved = verdict.is_working and setback_count < MAX_SETBACKS
     waiting_since_ns = 0 if is_relieved else before.waiting_since_ns or context.now_ns
     return replace(before, verdict=verdict, setback_count=setback_count, waiting_since_ns=waiting_since_ns)
+
+
+def _is_within_ratio(context: UpdateContext) -> bool:
+    return max(len(context.rollout.failed), 1) <= context.config.max_failure_ratio * len(context.all_slots)
 
 
 def _standing(context: UpdateContext, trial: SlotTrial, has_passed: bool) -> Standing:
