@@ -96,6 +96,7 @@ class Dispatcher:
         self._serving: set[asyncio.Task[None]] = set()
         self._absences: dict[str, asyncio.Task[None]] = {}
         self._stopping = False
+        self._roll_call = asyncio.Lock()
         # when a node last connected that had been ready under the previous leader
         self._arrival_at = -math.inf
         # when the watch of heartbeats last ran, and when it last found that this process had been suspended
@@ -136,8 +137,10 @@ class Dispatcher:
             return Planned(actions, len(actions) == MAX_ACTIONS_PER_ENTRY)
 
         # each entry is planned afresh: an older plan would overwrite the status of nodes that have connected since
-        while await self._store.update(plan):
-            pass
+        has_more = True
+        while has_more:
+            async with self._roll_call:
+                has_more = await self._store.update(plan)
         for node in self._store.view.find(Node):
             if node.status.state == NodeState.UNKNOWN and not self._is_watched(node.id):
                 self._mark_down_later(node.id, self._grace_seconds(), "heartbeat failure", HostState.UNKNOWN)
@@ -243,6 +246,9 @@ class Dispatcher:
             self._arrival_at = asyncio.get_running_loop().time()
         status = connected_status(opening.shutdown, address)
         try:
+            # a roll call that was planned before this session must be written first, or the node would stay unknown
+            async with self._roll_call:
+                pass
             await write_node_report(self._store, node_id, opening, status, opening.ended)
             _log.info("node is ready", node=node_id, session=session.id, address=address)
             await session.run(self._monitoring)
