@@ -48,14 +48,12 @@ DIFFERING = {
     "test_all_data.py::test_a_restore_that_fails_halfway_changes_nothing": "a folder's data is on the pool's disk",
     "test_all_data.py::test_folders_and_anonymous_volumes": _COPY_GOES_FIRST,
     "test_rehearsals.py::test_a_rehearsal_is_refused_if_it_would_fill_the_disk": "the pool gives its free space back",
-    "test_migrate.py::test_slots_move_and_return_with_their_own_volumes_whichever_node_has_which": (
-        "after a second switch, a service restarts once more"
-    ),
+    "test_hard_moves.py::test_a_drain_that_fails_leaves_the_task_running": "a drain to the standby node needs no room",
     "test_backups_of_volumes.py::test_a_new_volume_inherits_neither_backup_nor_proof": _COPY_GOES_FIRST,
     "test_backups_of_volumes.py::test_the_uploads_beside_a_dump_are_saved_and_come_back_with_it": _COPY_GOES_FIRST,
     "test_one_copy.py::test_a_node_whose_data_nobody_misses_is_removed_without_force[restored]": _COPY_GOES_FIRST,
     "test_data_findings.py::test_data": _COPY_GOES_FIRST,
-    "test_data_findings.py::test_lost_data_is_offered_its_backup[damaged-data]": _COPY_GOES_FIRST,
+    "test_data_findings.py::test_lost_data_is_offered_its_backup": _COPY_GOES_FIRST,
 }
 
 

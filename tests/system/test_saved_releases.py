@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import subprocess
+import time
 
 import pytest
 
 from shoal import __version__
 from shoal.lab.lab import Lab
 from shoal.lab.node import LabNode
+from tests import standby_switch
 from tests.saved import GREETING, ROWS, WITH_POOLS, WITH_VOLUMES, unpack
 from tests.system.lab import nodes, running_lab
 from tests.system.releases import PREVIOUS, all_are_well, source_of, upgrade
-from tests.system.standby.copies import home_of, needs_btrfs, wait_until_down
+from tests.system.standby.copies import home_of, needs_btrfs, wait_for_copy, wait_until_down
 from tests.system.swarm import get, running, tasks_of
 from tests.system.volumes.ledger import create_db, node_of, task_of
 from tests.waiting import wait_for
@@ -94,6 +96,9 @@ def test_data_that_moves_between_an_upgrade_and_its_undo_stays_where_it_went(tmp
             wait_for(lambda: all_are_well(manager), "both are ready", 60)
             assert task_of(manager)["ID"] == task["ID"]
             (target,) = {node.name for node in lab.nodes} - {node_of(lab, manager, task).name}
+            if standby_switch.IS_ON:
+                # 0.9 only moves data straight into a pool once it has heard that the source has it in one
+                wait_for_copy(manager, node_of(lab, manager, task), time.time_ns())
             manager.shoal("volume", "move", "data", target)
             manager.shoal("service", "update", "--force", "db")
             task = task_of(manager)

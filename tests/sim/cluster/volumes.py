@@ -31,6 +31,7 @@ from shoal.model.states import Availability
 from shoal.model.volumes.moves import MOVES, Move, Phase
 from shoal.model.volumes.requests import MoveRequest, RestoreVolumeRequest
 from shoal.store.apply import Change
+from tests import standby_switch
 from tests.doubles.releasing import container
 from tests.doubles.swarm import service_spec
 from tests.sim.cluster.engine import Run, slot_of
@@ -429,6 +430,9 @@ class DataWorld(LightWorld):
         started = users.intersection(map(slot_of, self._runs()))
         self.check("nothing-starts-on-lost-data", not started, f"{started} run")
         request = RestoreVolumeRequest(node=self.chance.choice(["", self.chance.choice(self.hosts).node_id]))
+        if standby_switch.IS_ON:
+            # beside a standby copy, a restore needs to be told that a backup is meant
+            request = replace(request, snapshot=[each.id for each, _ in self.repository if each.volume == "data"][-1])
         await self._insist(lambda term: requests.begin_restore(term.leader.data_work, "data", request))
         await self._await_slots("nothing-starts-on-lost-data", users)
 

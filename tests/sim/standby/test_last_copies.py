@@ -98,3 +98,12 @@ def test_a_copy_that_no_longer_exists_refuses_no_restore(swarm, copied, loss):
     swarm.pass_seconds(10)
     assert "it has no standby copy" in copied.fail_over(fails=True)
     swarm.shoal("volume restore --node h1 data")
+
+
+def test_the_remedy_of_a_vanished_volume_leads_to_its_standby_copy(swarm, copied):
+    copied.lose_volume("logs")
+    find, restore = next(each.steps for each in swarm.findings() if each.cause == "blocked-data")[:2]
+    listed = swarm.shoal(find.command.removeprefix("shoal ")).splitlines()
+    snapshot_id = next(line for line in listed if "standby copy" in line).split()[0]
+    swarm.shoal(restore.command.removeprefix("shoal ").replace("ID", snapshot_id))
+    assert [host.volumes.rows["logs"] for host in swarm.until(lambda: swarm.places("web"))] == [[1, 2]]

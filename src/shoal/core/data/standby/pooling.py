@@ -151,8 +151,14 @@ def stacks_on_arrival(view: SwarmView, move: Move) -> dict[str, str]:
     if target_pool is None or target_pool.error or not is_standby_on(view):
         return {}
     stacks = dict(pool_of(view, move.source_id).stacks)
-    if move.is_restore:
-        for name, slot in move.slots:
-            if (service := view.service_named(name)) is not None:
-                stacks |= dict.fromkeys(pooled_sources(service.spec, service.id, slot), stack_label(service.spec))
+    # the source's record may be seconds old
+    for name, slot in move.slots:
+        if (service := view.service_named(name)) is not None:
+            # a path may be a single file, which only a restore has fetched by then
+            sources = (
+                each
+                for each in pooled_sources(service.spec, service.id, slot)
+                if move.is_restore or not is_folder(each)
+            )
+            stacks |= dict.fromkeys(sources, stack_label(service.spec))
     return {source: stack for source, stack in stacks.items() if source in move.copied}

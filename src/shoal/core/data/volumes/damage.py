@@ -16,7 +16,7 @@ from shoal.core.data.volumes.extra_copies import plan_choice
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.moves.groups import must_finish
 from shoal.core.data.volumes.moves.steps import plan_replacements
-from shoal.core.data.volumes.remedies import last_snapshot, with_backup
+from shoal.core.data.volumes.remedies import last_snapshot, with_backup, with_standby_copy
 from shoal.core.orchestrate.plan import NewId
 from shoal.core.services.data_sources import has_source, is_folder, is_part_of
 from shoal.core.settings.service import STATEFUL
@@ -53,7 +53,9 @@ def _finding(view: SwarmView, service: Service, source: str, copy: DataCopy, wal
         damage=wait.details["damage"],
         source=source,
         node_id=copy.node_id,
-        advice=with_backup(wait_steps(wait), last_snapshot(view, service, 1, source), wall_ns),
+        advice=with_standby_copy(
+            view, with_backup(wait_steps(wait), last_snapshot(view, service, 1, source), wall_ns), source
+        ),
         is_risk=STATEFUL.of(service.spec.labels) is False,
         occurrence=generation,
     )

@@ -18,7 +18,7 @@ from shoal.core.data.volumes.extra_copies import extra_copy_findings, needs_copi
 from shoal.core.data.volumes.homes import Homes
 from shoal.core.data.volumes.missing import MissingData, missing_wait
 from shoal.core.data.volumes.overlap import OVERLAP_REMEDY, OVERLAP_RISK, overlap_warning
-from shoal.core.data.volumes.remedies import last_snapshot, restore_elsewhere, with_backup
+from shoal.core.data.volumes.remedies import last_snapshot, restore_elsewhere, with_backup, with_standby_copy
 from shoal.core.data.volumes.shared.second_writer_risk import (
     ended_wait_findings,
     late_write_findings,
@@ -108,6 +108,7 @@ def _blocked(
     since_ns = max((task.meta.created_at_ns for task in tasks), default=0)
     for wait in waits:
         advice = with_backup(wait_steps(wait), last_snapshot(view, service, 1, wait.subject), wall_ns)
+        advice = with_standby_copy(view, advice, wait.subject)
         yield causes.BLOCKED_DATA.about(service, since_ns, why=wait_text(wait), advice=advice)
 
 

@@ -13,14 +13,15 @@ from shoal.core.cluster.node_references import node_reference
 from shoal.core.data.copies.catalog import Catalog
 from shoal.core.data.volumes.last_backup import last_saved
 from shoal.core.data.volumes.moves.placement import drain_targets
-from shoal.core.services.data_sources import mounted_data
+from shoal.core.services.data_sources import is_part_of, mounted_data
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.language.texts import age_text
 from shoal.lib.units import DAY_NS, SECOND_NS, format_time
 from shoal.model.backups import BACKUPS, Snapshot, slot_key
-from shoal.model.objects import Node, Service
+from shoal.model.objects import Node, Service, node_name
 from shoal.model.status.remedies import Loss, RemedyStep
+from shoal.model.volumes.standby import STANDBYS
 
 
 def last_snapshot(view: SwarmView, service: Service, slot: int, source: str = "") -> Snapshot | None:
@@ -44,6 +45,21 @@ def with_backup(steps: Iterable[RemedyStep], snapshot: Snapshot | None, wall_ns:
             which = _backup_text(snapshot, wall_ns) if snapshot is not None else "a backup, though none is known"
             yield step._replace(text=f"if that data is lost, go on from {which}:")
         elif step.loss == Loss.NOTHING or snapshot is None:
+            yield step
+
+
+def with_standby_copy(view: SwarmView, steps: Iterable[RemedyStep], source: str) -> Iterator[RemedyStep]:
+    """Let a person choose between the backups and a standby copy of lost data, since a restore refuses to."""
+    copies = (each for each in STANDBYS.all(view).values() if is_part_of(source, each.sources))
+    holder = next(filter(None, (view.node(each.standby_id) for each in copies)), None)
+    for step in steps:
+        if holder is not None and step.loss == Loss.SINCE_BACKUP:
+            text = f"if that data is lost, find the id of its standby copy on {node_name(holder, holder.id)} with"
+            yield RemedyStep(text, shlex.join(["shoal", "volume", "backups", source]))
+            yield RemedyStep(
+                "and restore it with", shlex.join(["shoal", "volume", "restore", "--snapshot", "ID", source])
+            )
+        else:
             yield step
 
 

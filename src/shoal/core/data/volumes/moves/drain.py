@@ -105,10 +105,9 @@ def attempt_to_move(
         return (
             target.status.state != NodeState.READY,
             target.id in tried,
-            target.id not in gone_to,
-            target.id not in standby_ids - with_broken_paths,
             target.id not in preferred,
             target.id in with_broken_paths,
+            target.id not in standby_ids,
             load,
             target.id,
         )
