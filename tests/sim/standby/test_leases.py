@@ -3,6 +3,8 @@
 import pytest
 
 from shoal.core.data.standby import leases
+from shoal.errors import Conflict
+from tests.sim.cluster.light.pool import Pool
 from tests.sim.standby.shop import FILE, Shop
 
 TIED_WEB = FILE.replace('/uploads"]', '/uploads"], deploy: {placement: {constraints: [node.hostname == h3]}}')
@@ -209,3 +211,24 @@ def test_nothing_is_bound_to_a_standby_node_whose_pool_is_dead(shop):
     shop.swarm.cut_off(home)
     shop.swarm.pass_seconds(60)
     assert shop.home is home
+
+
+def test_the_copy_leaves_a_paused_node(shop):
+    third = shop.third
+    shop.swarm.shoal(f"node update --availability pause {shop.standby.name}")
+    shop.swarm.pass_seconds(15)
+    assert shop.goes_on_without(lose(shop, "power")) is third
+
+
+def test_a_failover_that_keeps_failing_is_told_once(shop, monkeypatch):
+    async def refuse(*_):
+        raise Conflict("no space")
+
+    shop.swarm.shoal("secret create hook -", "https://hooks.test/alerts")
+    shop.swarm.shoal("swarm update --notify json:hook")
+    with monkeypatch.context() as patch:
+        patch.setattr(Pool, "_clone_snapshot", refuse)
+        home = lose(shop, "power")
+        shop.swarm.pass_seconds(120)
+        assert shop.swarm.webhooks.told().count("move shop_data raised") == 1
+    shop.goes_on_without(home)

@@ -80,7 +80,10 @@ def test_a_drain_after_two_failovers_moves_the_stack_at_once_to_its_standby(shop
     assert [line[0] for line in swarm.journal] == ["-", "-", "+", "+"]
     assert shop.lost_writes() == lost
     assert kept in standby.volumes.pool.set_aside.values()
+    assert "a failover has lost" in swarm.shoal("volume rm --replaced shop_data", fails=True)
+    assert kept in standby.volumes.pool.set_aside.values()
     shop.accept_findings()
+    swarm.shoal("volume rm --replaced shop_data")
     swarm.until(lambda: not shop.outdated_data(), 2 * WEEK_SECONDS)
 
 

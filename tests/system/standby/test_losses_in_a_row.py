@@ -147,6 +147,10 @@ def test_losses_in_a_row_need_nothing_but_the_acceptance_of_their_findings(tmp_p
             wait_for(lambda home=home: is_protected(home), "the data has its copy and its lease", PATIENCE_SECONDS)
             wait_for_copy(home, home, time.time_ns(), volumes=3, seconds=PATIENCE_SECONDS)
             assert client.order(home)
+            # somebody has looked for lost orders, and left that container running
+            for node in (each for each in lab.nodes if each.name != home.name and number == 2):
+                if "shop_sqlite" in node.docker("volume", "ls", "-q").stdout:
+                    node.docker("run", "-d", "--name", "look", "-v", "shop_sqlite:/data", "busybox", "sleep", "1d")
             old, is_disk = home, number % 2 == 1
             lost_at = time.monotonic()
             if is_disk:
@@ -155,6 +159,8 @@ def test_losses_in_a_row_need_nothing_but_the_acceptance_of_their_findings(tmp_p
                 old.kill(loses_unflushed=True)
             home = client.find_home(other_than=old)
             print(f"{'disk' if is_disk else 'host'} {old.name}: {time.monotonic() - lost_at:.1f} s", flush=True)
+            for node in (each for each in lab.nodes if each.name != old.name):
+                node.docker("rm", "--force", "look", check=False)
             finding, lost = newest_failover(home), client.take_lost_orders(home)
             first, last = period_of(finding)
             assert all(first <= ended_at and began_at <= last for began_at, ended_at in lost.values())

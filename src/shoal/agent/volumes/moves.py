@@ -29,6 +29,8 @@ from shoal.model.base import Done
 from shoal.model.volumes import calls
 from shoal.rpc.relay import NodeEnd
 
+OUTDATED_USER_GRACE_SECONDS = 2.0
+
 
 class NodeMoves:
     """Serves the requests of moves. What it knows about their passes ends with the daemon, like their copies."""
@@ -100,7 +102,9 @@ class NodeMoves:
                 await self._remove(call.volumes)
             case calls.RemoveCopies():
                 return calls.CopiesRemoved(
-                    count=await in_own_thread(self.places.staging_area.remove_copies, call.volumes)
+                    count=await in_own_thread(
+                        self.places.staging_area.remove_copies, call.volumes, call.spared_times_ns
+                    )
                 )
             case calls.RemoveOutdated():
                 await uninterrupted(self._remove_outdated(call))
@@ -169,14 +173,14 @@ class NodeMoves:
                 await in_own_thread(self._folders.check_replaceable, folder)
             else:
                 plain_volume(self._engine, name)
-            refuse_standalone_users([each for each in users(self._engine, (name,)) if each.state.pid])
+            await self._check_users(call, name)
         for path in filter(is_folder, call.volumes):
             must_be_empty = not call.is_restore and path not in call.outdated
             check = partial(
                 self._folders.check_replaceable, must_be_empty=must_be_empty, allows_files=not call.is_import
             )
             await in_own_thread(check, path)
-            refuse_standalone_users([each for each in users(self._engine, (path,)) if each.state.pid])
+            await self._check_users(call, path)
         for revision in call.revisions:
             await self._parts.images.find(revision)
             container = revision.spec.task_template.container_spec
@@ -190,6 +194,16 @@ class NodeMoves:
                         "have: copy it there first"
                     )
         self.places.staging_area.check_space(call.size_bytes, ", or choose another node")
+
+    async def _check_users(self, call: calls.CheckTarget, source: str) -> None:
+        """Somebody may be looking for lost writes in outdated data. That must not keep the site down."""
+        running = [each for each in users(self._engine, (source,)) if each.state.pid]
+        if not call.is_from_pool or source not in call.outdated:
+            refuse_standalone_users(running)
+        # without a move, the leader only asks whether a failover would work
+        elif call.move_id:
+            for container in running:
+                await self._engine.stop(container.id, OUTDATED_USER_GRACE_SECONDS)
 
     def _copy_of(self, move_id: str, name: str) -> Path:
         directory = self.places.of_move(move_id) / copy_name(name)

@@ -39,14 +39,18 @@ def _finding(view: SwarmView, failover: PastFailover) -> Finding:
     first = moment_text(failover.lost_from_ns)
     # a text shows whole seconds, and must not end the period early
     last = moment_text(failover.lost_until_ns + SECOND_NS - 1)
-    can_export = view.node(failover.source_id) is not None
+    has_old_data = view.node(failover.source_id) is not None
+    exports = [_export_step(failover, source) for source in sorted(failover.ranks) if has_old_data]
+    accept = shlex.join(["shoal", "finding", "accept", "failover", failover.source_name])
+    steps = [RemedyStep(f"bring {failover.source_name} back")] if has_old_data and not failover.returned_at_ns else []
+    steps += [*exports, RemedyStep("then let it go in a week with" if has_old_data else "accept that with", accept)]
     return causes.LOST_WRITES.about(
         failover.source_name,
         failover.done_at_ns,
         what=listed(failover.services or sorted(failover.ranks)),
         target=failover.target_name,
         period=f"from {first} to {last}" if failover.lost_until_ns else f"after {first}",
-        advice=[_export_step(failover, source) for source in sorted(failover.ranks) if can_export],
+        advice=steps,
         failover_id=failover.id,
         has_exact_start=True,
     )
@@ -56,7 +60,11 @@ def _export_step(failover: PastFailover, source: str) -> RemedyStep:
     short_id = failover.id[:SHORT_ID_LENGTH]
     file_name = f"{source.rstrip('/').rpartition('/')[2]}-{short_id}.tar"
     command = ["shoal", "volume", "export", "--failover", short_id, "-o", file_name, source]
-    return RemedyStep(f"once {failover.source_name} is back, get its {source} with", shlex.join(command))
+    return RemedyStep("get the old data with", shlex.join(command))
+
+
+def unaccepted_failovers(view: SwarmView) -> list[PastFailover]:
+    return [each for each in PAST_FAILOVERS.all(view).values() if not accepted_at_ns(view, _finding(view, each))]
 
 
 def removal_due_ns(view: SwarmView, failover: PastFailover) -> int | None:

@@ -36,7 +36,8 @@ def move_findings(view: SwarmView, now_ns: int) -> Iterator[Finding]:
             advice=[RemedyStep("remove the cause, then:", _command(view, move, target))],
             quoted=shlex.quote(name),
             services=dict.fromkeys(service for service, _ in move.slots),
-            occurrence=move.started_at_ns,
+            # an automatic failover is tried again and again, which is no news
+            occurrence=move.lost_from_ns if move.lost_until_ns else move.started_at_ns,
         )
 
 

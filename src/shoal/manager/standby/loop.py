@@ -20,6 +20,7 @@ from shoal.core.data.standby.last_copies import plan_last_copy
 from shoal.core.data.standby.leases import failover_after_ns
 from shoal.core.data.standby.pooling import is_standby_on
 from shoal.core.data.volumes.moves.groups import Groups
+from shoal.core.data.volumes.moves.outdated import to_set_aside
 from shoal.core.tasks.reachability import is_down
 from shoal.errors import NotLeader, ShoalError, Unavailable
 from shoal.manager.background_work import BackgroundWork, Work
@@ -162,6 +163,7 @@ class Standbys:
                 revisions=(revision,),
                 is_restore=True,
                 is_from_pool=True,
+                outdated=tuple(to_set_aside(self._store.view, standby.sources, standby.standby_id)),
             )
             try:
                 await request_of_node(self._work, standby.standby_id, call)

@@ -257,8 +257,6 @@ LOST_WRITES = Cause("lost-writes", kinds.FAILOVER,
     "{what} went on from its copy on {target}; writes {period} are lost",
     meaning="Data was failed over. The old host keeps its data until a week after it has returned and you have "
     "accepted this.",
-    steps=(RemedyStep("a week after you accept this, {name} deletes that data:",
-                      "shoal finding accept failover {name}"),),
     over="the failover from {name} is settled", key="{failover_id}")
 REFUSED_FAILOVER = Cause("refused-failover", kinds.STANDBY, "a failover of {what} would fail: {why}",
     meaning="The standby node has the data, but couldn't run its services.",

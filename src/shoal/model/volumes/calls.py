@@ -269,9 +269,10 @@ class RemoveVolumes(Struct, Call[Done], tag="remove-volumes"):
 
 
 class RemoveCopies(Struct, Call[CopiesRemoved], tag="remove-copies"):
-    """Deletes the old and the replaced copies of volumes."""
+    """Deletes the old and the replaced copies of volumes, except those that were set aside under `spared_times_ns`."""
 
     volumes: tuple[str, ...]
+    spared_times_ns: tuple[int, ...] = ()
 
 
 class RemoveOutdated(Struct, Call[Done], tag="remove-outdated"):

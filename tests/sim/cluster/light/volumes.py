@@ -188,7 +188,8 @@ class Daemon:
 
     async def _remove_copies(self, call: calls.RemoveCopies, *_: object) -> calls.CopiesRemoved:
         set_aside = self._host.volumes.pool.set_aside
-        return calls.CopiesRemoved(count=len([set_aside.pop(key) for key in list(set_aside) if key[0] in call.volumes]))
+        due = [(name, at_ns) for name, at_ns in set_aside if name in call.volumes and at_ns not in call.spared_times_ns]
+        return calls.CopiesRemoved(count=len([set_aside.pop(key) for key in due]))
 
     async def _remove_outdated(self, call: calls.RemoveOutdated, *_: object) -> None:
         await self._retire_volumes(calls.RetireVolumes(volumes=call.in_place))

@@ -139,6 +139,8 @@ def choose_standby(view: SwarmView, standby: Standby, now_ns: int, services: Seq
             node.id == standby.refused_by or pools[node.id].is_short_of_space,
             not all(may_run_on(service.spec, node) for service in services),
             node.spec.availability == Availability.DRAIN,
+            # it could run no failed-over task
+            node.spec.availability == Availability.PAUSE,
             needs_manager and node.manager_status is None,
             node.id != standby.standby_id,
             origin is not None and node.number < origin.number,

@@ -109,9 +109,10 @@ class StagingArea:
         """Remove the old copies whose day is over. Raises OSError."""
         self._remove([path for path, kept_until_ns in self.old_copies() if kept_until_ns <= now_ns])
 
-    def remove_copies(self, names: Collection[str]) -> int:
+    def remove_copies(self, names: Collection[str], spared_times_ns: Collection[int] = ()) -> int:
         """Remove the old and the replaced copies of these volumes; return their number. Raises OSError."""
-        return self._remove([path for path, _ in (*self.old_copies(), *self.replaced_copies()) if path.name in names])
+        replaced = (each for each in self.replaced_copies() if each[1] not in spared_times_ns)
+        return self._remove([path for path, _ in (*self.old_copies(), *replaced) if path.name in names])
 
     def remove_replaced(self, name: str, at_ns: int) -> None:
         """Remove one replaced copy, if it exists. Raises OSError."""
