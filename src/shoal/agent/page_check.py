@@ -67,6 +67,10 @@ class PageCheck:
         loop, key, standard = asyncio.get_running_loop(), _key(first), Standard.NONE
         while is_running() and (comparison := self._current(key)) is not None:
             answer = await self._ask(comparison.new)
+            if answer is None:
+                # a server that is crashing hangs up like one of another protocol, but doesn't do so twice
+                await asyncio.sleep(PAUSE_SECONDS)
+                answer = await self._ask(comparison.new)
             if answer is None or not falls_short(answer, comparison.highest):
                 break
             standard = standard or standard_of(await self._first_answer(first))

@@ -62,22 +62,26 @@ async def request_page(world, name: str, path: str) -> SiteAnswer | None:
     return answer
 
 
-async def request_task(world, client, request: TaskRequest) -> SiteAnswer:
-    """`world.probed` gets the release that a request reaches, with the request."""
+async def request_task(world, client, request: TaskRequest) -> SiteAnswer | None:
+    """`world.probed` gets the release that a request reaches, with the request. `HANGS_UP`: on how many of them."""
     task_ids = {
         task_id for host in world.hosts for task_id, each in host.kernel.attached.items() if _has(each, request)
     }
 
+    hangs_up = False
+
     def is_target(run) -> bool:
+        nonlocal hangs_up
         told = variables(run.config.env)
         if run.task_id not in task_ids or not run.port:
             return False
         world.probed.append((int(told.get("RELEASE", 0)), request))
+        hangs_up = world.probed.count(world.probed[-1]) <= int(told.get("HANGS_UP", 0))
         return request.port in _ports(run)
 
     answer = _answer_of_first(world, client, request.path, is_target, 0)
     await asyncio.sleep(world.page_seconds)
-    return answer
+    return None if hangs_up else answer
 
 
 def _has(sandbox: SandboxRequest, request: TaskRequest) -> bool:

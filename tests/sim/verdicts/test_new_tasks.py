@@ -40,6 +40,7 @@ def test_no_visitor_meets_a_release_whose_page_fails(swarm, status, replicas, sa
     assert seconds < seen[-1][0] - seen[0][0] < seconds + 20
     assert f"gets no visitors, since {URL} {says}" in printed
     assert ("shoal.https.check" in printed) == (status == 404)
+    assert ("stop-first" in printed) == (status == 0)
     assert releases_of(swarm, "web") == [1] * replicas
 
 
@@ -156,9 +157,10 @@ class TestBehindAProxy:
     @pytest.fixture(autouse=True)
     def _dockerfile(self, swarm):
         Path("Dockerfile").write_text("FROM busybox\nEXPOSE 9000\n")
+        self.proxy_settings = {}
 
     def release(self, swarm, number, flaw="", variables=(), *, fails=False, depends_on=("app",), **settings):
-        proxy = told(site(0, depends_on=list(depends_on)), "PROXIES=shop_app")
+        proxy = told(site(0, depends_on=list(depends_on), **self.proxy_settings), "PROXIES=shop_app")
         app = service(number, flaw, ["PORT=9000", "LISTENS_IN=0.1", *variables], restart="always", expose=[9000])
         return deploy(swarm, "--build=false", proxy=proxy, app=app | (settings or {"build": "."}), fails=fails)
 
@@ -168,6 +170,26 @@ class TestBehindAProxy:
         assert f"gets no visitors, since {URL} answers 500" in self.release(swarm, 2, "status:500", fails=True)
         assert swarm.world.witness.lines[started_before:] == ["+shop_app.1", "-shop_app.1"]
         assert releases_of(swarm, "app") == [1]
+
+    def test_a_backend_is_not_probed_in_the_release_that_reconfigures_its_proxy(self, swarm):
+        self.proxy_settings = {"volumes": ["./proxy.conf:/proxy.conf:ro"]}
+        for number in (1, 2):
+            Path("proxy.conf").write_text(str(number))
+            self.release(swarm, number)
+        assert all(each.is_from_gateway for _, each in swarm.world.probed)
+        assert "gets no visitors" in self.release(swarm, 3, "status:500", fails=True)
+
+    def test_a_backend_is_probed_if_its_proxy_is_replaced_for_another_reason(self, swarm):
+        self.release(swarm, 1)
+        self.proxy_settings = {"hostname": "other"}
+        self.release(swarm, 2)
+        assert 2 in {release for release, each in swarm.world.probed if not each.is_from_gateway}
+
+    @pytest.mark.parametrize(("hang_ups", "fails"), [(1, True), (99, False)])
+    def test_a_backend_that_keeps_hanging_up_speaks_another_protocol(self, swarm, hang_ups, fails):
+        self.release(swarm, 1)
+        printed = self.release(swarm, 2, "status:0" if fails else "", [f"HANGS_UP={hang_ups}"], fails=fails)
+        assert ("gets no visitors" in printed) == fails
 
     def test_a_refusal_is_left_to_the_check_of_the_route(self, swarm):
         self.release(swarm, 1)

@@ -17,11 +17,16 @@ from shoal.core.orchestrate.ports.route_ports import routed_revisions
 from shoal.core.routes.labels import routing_of
 from shoal.core.routes.options import RouteOptions
 from shoal.core.routes.pages import Page, is_checked, pages_of_spec
+from shoal.core.services.declarations import newest_deployment
+from shoal.core.services.stack import stack_label
 from shoal.core.settings.service import DEPENDS_ON, PRIMARY, is_routed
 from shoal.core.tasks.reachability import is_down
 from shoal.core.versions import is_upgraded
 from shoal.core.view import SwarmView
 from shoal.model.base import replace
+from shoal.model.containers.project_files import LABEL_PREFIX
+from shoal.model.containers.spec import ContainerSpec
+from shoal.model.deployments import DeploymentPhase
 from shoal.model.objects import Service, Task
 from shoal.model.page_checks import PageComparison, Standard, TaskRequest
 from shoal.model.route_steps import ForwardAuth, Headers, Maintenance, Redirect, RewritePath, StripPrefix
@@ -121,7 +126,8 @@ def _request(page: Page, options: RouteOptions, task: Task) -> TaskRequest | Non
 
 def _behind_proxy(view: SwarmView, service: Service, task: Task, old: Task) -> Iterator[PageComparison]:
     """Nobody knows what the proxy makes of a request, so only silence or a server error counts."""
-    pages = (page for proxy in _proxies_of(view, service) for page in pages_of_spec(proxy.spec))
+    proxies = (proxy for proxy in _proxies_of(view, service) if not _gets_new_files(view, proxy))
+    pages = (page for proxy in proxies for page in pages_of_spec(proxy.spec))
     page = next(pages, None)
     new_addresses, old_addresses = _overlay_addresses(task), _overlay_addresses(old)
     network_id = min(new_addresses.keys() & old_addresses.keys(), default="")
@@ -140,6 +146,22 @@ def _proxies_of(view: SwarmView, service: Service) -> Iterator[Service]:
     for other in sorted(routed, key=lambda each: each.spec.name):
         if any(dependency.service == service.spec.name for dependency in DEPENDS_ON.of(other.spec.labels)):
             yield other
+
+
+def _gets_new_files(view: SwarmView, proxy: Service) -> bool:
+    """Whether the running deployment reconfigures a proxy. Its backend may then need other requests than before."""
+    deployment = newest_deployment(view, stack_label(proxy.spec))
+    before = view.revision(proxy.id, proxy.previous_spec_version)
+    if deployment is None or before is None or deployment.state.phase != DeploymentPhase.WATCHING:
+        return False
+    return proxy.spec.name in deployment.state.watched and _files_of(before.spec) != _files_of(proxy.spec)
+
+
+def _files_of(spec: ServiceSpec) -> set[str]:
+    """A small read-only mount of the project's files is a secret, and a label describes any other."""
+    container = spec.task_template.container_spec or ContainerSpec()
+    ids = {*(each.config_id for each in container.configs), *(each.secret_id for each in container.secrets)}
+    return ids | {text for key, text in container.labels.items() if key.startswith(LABEL_PREFIX)}
 
 
 def _overlay_addresses(task: Task) -> dict[str, str]:

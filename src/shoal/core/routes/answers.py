@@ -19,6 +19,11 @@ WHILE_STARTING = (0, HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTT
 # Django answers 400 to a name that it doesn't know, Rails 403, and nginx 403 or 404 for an empty folder.
 _REFUSALS = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
 LOST_PAGE_ADVICE = f"if that is on purpose, name another page in the label {HTTPS_CHECK.label}"
+# nothing shows whether a silent task hangs, is still loading, or waits for the old one to end
+SILENCE_ADVICE = (
+    f"if it starts slowly, set the label {PROGRESS_DEADLINE.label}; "
+    "if it waits for a lock of the old task, set update_config.order to stop-first"
+)
 
 
 def is_failure(answer: SiteAnswer) -> bool:
@@ -59,4 +64,6 @@ def answer_text(status: int) -> str:
 def bad_page_text(page: BadPage) -> str:
     """Return what continues a sentence about a new task."""
     text = f"gets no visitors, since {page.url} {answer_text(page.status)} there, unlike in the old task"
+    if not page.status:
+        return f"{text}; {SILENCE_ADVICE}"
     return f"{text}; {LOST_PAGE_ADVICE}" if page.status in _REFUSALS else text

@@ -43,18 +43,27 @@ async def request_page(host: str, path: str, port: int = HTTPS_PORT) -> SiteAnsw
 async def request_task(request: TaskRequest, channel: socket.socket) -> SiteAnswer | None:
     """`channel`: an unconnected socket of the namespace from which the task is reached.
 
-    A gateway needs HTTP. Another proxy may understand a reply in another protocol, so that gives None.
+    A gateway needs HTTP. Another proxy may speak another protocol, whose server replies otherwise, or hangs up as
+    those of uwsgi and FastCGI do. That gives None.
     """
     headers = _FORWARDED | {"x-forwarded-host": request.host} | request.headers
     url = f"{request.protocol}://{request.address}:{request.port}{request.path}"
+    unused = [channel]
+
+    def only_socket(_address: object) -> socket.socket:
+        # aiohttp connects again if the server has hung up
+        if not unused:
+            raise aiohttp.ServerDisconnectedError
+        return unused.pop()
+
     try:
         if request.protocol == "h2c":
             return await _greet_in_http2(request, channel)
-        return await _get(url, request.host, headers, socket_factory=lambda _address: channel)
-    except aiohttp.ClientResponseError:
-        return SiteAnswer(status=0) if request.is_from_gateway else None
-    except (aiohttp.ClientError, OSError):
+        return await _get(url, request.host, headers, socket_factory=only_socket)
+    except (aiohttp.ClientConnectorError, TimeoutError):
         return SiteAnswer(status=0)
+    except (aiohttp.ClientError, OSError):
+        return SiteAnswer(status=0) if request.is_from_gateway else None
 
 
 async def _get(url: str, host: str, headers: dict[str, str], **connecting: Any) -> SiteAnswer:
