@@ -230,27 +230,40 @@ class NodeStandby:
     async def _tend(self, call: pool_calls.TendPool) -> pool_calls.PoolFound:
         async with self._tending:
             self._is_wanted = call.is_wanted
-            has_lease = bool(self._lease.terms.duration_ns)
             try:
-                await in_own_thread(self._refuse_dead_pool, call.needed)
-                if call.is_wanted and not self._places.exists:
-                    await uninterrupted(in_own_thread(self._file.create))
-                    await self._watch_new_pool()
-                elif not self._places.is_mounted:
-                    await uninterrupted(in_own_thread(self._file.open))
+                await self._open_pool(call)
             except (ShoalError, OSError) as error:
-                is_dead = bool(call.needed) and not await in_own_thread(self._lacks_space)
-                return pool_calls.PoolFound(pool=NodePool(error=str(error), is_dead=is_dead), has_lease=has_lease)
+                return await self._report_failure(call, error)
             if self._places.exists and (self._tidying is None or self._tidying.done()):
                 self._tidying = asyncio.create_task(self._tidy(call), name="tidying the pool")
-            return await in_own_thread(self._report)
+            try:
+                return await in_own_thread(self._report)
+            except OSError as error:
+                # any other error may be that of a snapshot which has just gone
+                if error.errno != errno.EIO:
+                    raise
+                return await self._report_failure(call, error)
+
+    async def _open_pool(self, call: pool_calls.TendPool) -> None:
+        await in_own_thread(self._refuse_dead_pool, call.needed)
+        if call.is_wanted and not self._places.exists:
+            await uninterrupted(in_own_thread(self._file.create))
+            await self._watch_new_pool()
+        elif not self._places.is_mounted:
+            await uninterrupted(in_own_thread(self._file.open))
+
+    async def _report_failure(self, call: pool_calls.TendPool, error: Exception) -> pool_calls.PoolFound:
+        is_dead = bool(call.needed) and not await in_own_thread(self._lacks_space)
+        pool = NodePool(error=str(error), is_dead=is_dead)
+        return pool_calls.PoolFound(pool=pool, has_lease=bool(self._lease.terms.duration_ns))
 
     def _refuse_dead_pool(self, needed: Collection[str]) -> None:
         """No new pool hides the loss of one while services wait for its data. Blocking."""
         places = self._places
-        # btrfs turns read-only once it has failed to write its metadata
-        if places.is_mounted and os.statvfs(places.mount).f_flag & os.ST_RDONLY:
-            raise Conflict("it has turned read-only after an error of its disk: see the kernel's log, and reboot")
+        # each turns read-only once it has failed to write its metadata, and either may be the first
+        for place in (places.data_root, places.mount) if places.is_mounted else ():
+            if os.statvfs(place).f_flag & os.ST_RDONLY:
+                raise Conflict(f"{place} has turned read-only: see the kernel's log, and reboot")
         if places.exists:
             return
         if places.is_mounted:
@@ -260,7 +273,9 @@ class NodeStandby:
             raise Conflict(f"its file {places.image} is gone")
 
     def _lacks_space(self) -> bool:
-        return shortage(str(self._places.data_root)) in (errno.ENOSPC, errno.EDQUOT)
+        with contextlib.suppress(OSError):
+            return shortage(str(self._places.data_root)) == errno.ENOSPC
+        return False
 
     async def _watch_new_pool(self) -> None:
         """The daemon's own watch only finds it after seconds, and takes over when this one ends."""
