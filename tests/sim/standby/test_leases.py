@@ -232,3 +232,19 @@ def test_a_failover_that_keeps_failing_is_told_once(shop, monkeypatch):
         shop.swarm.pass_seconds(120)
         assert shop.swarm.webhooks.told().count("move shop_data raised") == 1
     shop.goes_on_without(home)
+
+
+@pytest.mark.parametrize("fault", ["disk", "daemon"])
+def test_terms_that_a_node_cannot_store_leave_its_lease_in_force(shop, monkeypatch, fault):
+    def refuse(path, content):
+        if path.name.startswith("h3"):
+            raise OSError("the disk is read-only")
+        path.write_bytes(content)
+
+    monkeypatch.setattr("shoal.agent.standby.lease.write_atomically", refuse)
+    shop.swarm.shoal("swarm update --standby-failover 10s")
+    shop.swarm.pass_seconds(30)
+    assert "the disk is read-only" in shop.texts("manual-failover")[0]
+    assert "-shop_db.1" not in shop.swarm.journal
+    shop.goes_on_without(lose(shop, fault))
+    assert len(shop.swarm.places("shop_db")) == 1

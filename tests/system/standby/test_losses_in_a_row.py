@@ -84,7 +84,11 @@ class Client:
 
     def find_home(self, other_than: LabNode | None = None) -> LabNode:
         nodes = [node for node in self.lab.nodes if other_than is None or node.name != other_than.name]
-        return wait_for(lambda: next(filter(self.order, nodes), None), "orders are taken", PATIENCE_SECONDS)
+        try:
+            return wait_for(lambda: next(filter(self.order, nodes), None), "orders are taken", PATIENCE_SECONDS)
+        except AssertionError:
+            print(nodes[0].shoal("status", "--what-if", check=False).stdout)
+            raise
 
     def take_lost_orders(self, home: LabNode) -> dict[tuple[str, str], tuple[float, float]]:
         present = {store: self.run(home, service, read).stdout.split() for store, (service, _, read) in STORES.items()}

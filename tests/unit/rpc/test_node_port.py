@@ -117,7 +117,7 @@ async def running_port(folder: Path) -> AsyncIterator[tuple[str, Manager]]:
         return await RaftDriver.start(settings, store, transport)
 
     hello = MemberHello(raft_id=1, node_id="m", address="127.0.0.1:1")
-    manager = Manager(SystemClock(), Ids(), open_raft, dialer, hello, Path("no-promises.json"))
+    manager = Manager(SystemClock(), Ids(), open_raft, dialer, hello, folder / "promises.json")
     api = web.Application()
 
     async def answer(_request: web.Request) -> web.Response:

@@ -59,13 +59,21 @@ class NodeLease:
         self._renewed = asyncio.Event()
 
     async def grant(self, terms: LeaseTerms, requested_at_seconds: float) -> None:
-        """Take the leader's renewal. Raises ShoalError and OSError, after which it may have part of the new terms."""
+        """Take the leader's renewal. Raises ShoalError and OSError, after which the old or the new terms hold."""
         async with self._changing:
             if terms != self.terms:
                 # the change waits for the disk, which may be slow
-                if self.terms.duration_ns and self._left_share() > 0:
-                    await self._renew(requested_at_seconds)
-                await self._change_terms(terms)
+                await self._renew_unless_over(requested_at_seconds)
+                try:
+                    await self._change_terms(terms)
+                except (ShoalError, OSError):
+                    # it may have released writers already
+                    await self._renew_unless_over(requested_at_seconds)
+                    raise
+            await self._renew(requested_at_seconds)
+
+    async def _renew_unless_over(self, requested_at_seconds: float) -> None:
+        if self.terms.duration_ns and self._left_share() > 0:
             await self._renew(requested_at_seconds)
 
     async def _change_terms(self, terms: LeaseTerms) -> None:
@@ -131,8 +139,8 @@ class NodeLease:
                 await self._ask(address)
             async with self._changing:
                 # Once the lease has run out, a failover may have begun. Only the leader knows whether it has.
-                if terms == self.terms and self._left_share() > 0:
-                    await self._renew(requested_at_seconds)
+                if terms == self.terms:
+                    await self._renew_unless_over(requested_at_seconds)
 
     async def _renew(self, requested_at_seconds: float) -> None:
         if self.terms.duration_ns:

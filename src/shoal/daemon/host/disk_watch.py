@@ -184,8 +184,12 @@ class DiskWatch:
         pool = PoolPlaces(self._data_root)
         if not pool.exists:
             return list(places)
-        pooled = set(map(Path, pool.mounted()))
-        real_places = {place: place.resolve() for place in places}
+        try:
+            pooled = set(map(Path, pool.mounted()))
+            real_places = {place: place.resolve() for place in places}
+        except OSError:
+            # the probe of the pool says why
+            return [pool.mount]
         outside = (place for place, real in real_places.items() if pooled.isdisjoint((real, *real.parents)))
         return [pool.mount, *outside]
 

@@ -81,8 +81,15 @@ class PoolLeases:
             self._ids_without_lease.add(node_id)
 
     async def note_refusal(self, node_id: str, error: str) -> None:
-        wanted = wanted_lease(self._store.view, node_id, self._store.clock.now_ns())
-        await self._write(lambda view: _plan_lease(view, node_id, wanted and replace(wanted, error=error)))
+        """A disk that dies while the terms change must not cost the lease that its failover needs."""
+
+        def plan(view: View) -> list[Action]:
+            stored, wanted = POOL_LEASES.get(view, node_id), wanted_lease(view, node_id, self._store.clock.now_ns())
+            if stored is not None and not stored.error:
+                return _plan_lease(view, node_id, replace(stored, refusal=error))
+            return _plan_lease(view, node_id, wanted and replace(wanted, error=error))
+
+        await self._write(plan)
 
     async def _prove_leadership(self, plan: Callable[[View], Sequence[Action]]) -> None:
         if actions := plan(self._store.view):

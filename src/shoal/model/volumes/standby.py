@@ -144,6 +144,7 @@ class PoolLease(Struct):
         sources: the volumes and folders whose writers it binds, as the node has confirmed; None for the whole pool.
         has_fence: the kernel enforces it too.
         error: why the node has no lease after all.
+        refusal: why it hasn't taken newer terms. These still hold.
     """
 
     duration_ns: int
@@ -151,6 +152,7 @@ class PoolLease(Struct):
     sources: tuple[str, ...] | None = None
     has_fence: bool = False
     error: str = ""
+    refusal: str = ""
 
 
 class LeaseTerms(Struct):

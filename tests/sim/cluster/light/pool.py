@@ -85,6 +85,12 @@ class Pool:
         answer = await getattr(self, f"_{call.__struct_config__.tag.replace('-', '_')}")(call, end, receive)
         await end.send(answer or Done())
 
+    async def grant(self, terms: Any, requested_at_seconds: float) -> None:
+        try:
+            await self.lease.grant(terms, requested_at_seconds)
+        except OSError as error:
+            raise Conflict(str(error)) from None
+
     def adopt(self, call: calls.AdoptCopies) -> None:
         for name in call.volumes:
             self._disk.stacks.pop(name, None)

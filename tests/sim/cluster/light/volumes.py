@@ -86,7 +86,7 @@ class Daemon:
 
     async def handle(self, end: NodeEnd, receive: Receive, call: calls.DataCall) -> None:
         if isinstance(call, calls.OfferLeases):
-            await handle_leases(self._parts, end, receive, self._pool.lease.grant)
+            await handle_leases(self._parts, end, receive, self._pool.grant)
             return
         if isinstance(call, calls.LookAtData):
             await end.send(await self._parts.stamps.sight(call))

@@ -266,5 +266,5 @@ def _lease_findings(view: SwarmView, node: Node, now_ns: int) -> Iterator[Findin
     lease = POOL_LEASES.get(view, node.id)
     copies = (each for each in STANDBYS.all(view).values() if each.node_id == node.id and each.movable)
     reasons = [reason_not_to_bind(view, each, now_ns) for each in copies if not each.behind_since_ns]
-    if why := next(filter(None, reasons), lease.error if lease is not None else ""):
+    if why := next(filter(None, reasons), (lease.error or lease.refusal) if lease is not None else ""):
         yield causes.MANUAL_FAILOVER.about(node, why=why)

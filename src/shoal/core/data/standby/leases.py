@@ -111,7 +111,7 @@ def unprepared_for_restart(view: SwarmView) -> str:
     for node_id, lease in POOL_LEASES.all(view).items():
         node = view.node(node_id)
         is_renewed = node is not None and node.status.state == NodeState.READY and not has_lost_data(view, node_id)
-        if is_renewed and not lease.error and (lease.has_fence or lease.duration_ns < GRANT_NS):
+        if is_renewed and not (lease.error or lease.refusal) and (lease.has_fence or lease.duration_ns < GRANT_NS):
             return f"node {node_name(node, node_id)} has yet to take a longer lease"
     return ""
 
