@@ -1,9 +1,11 @@
 """What `shoal stack copy-data` copies, says and refuses. `tests/system/volumes` has the copying of real files."""
 
+import asyncio
 import re
 
 import pytest
 
+from shoal.cli.commands import stack_copy_data
 from shoal.core.data.stack_copies.plan import CopyOrder, plan_copy
 from shoal.core.tokens import stack_copies as rights
 from shoal.core.tokens.scope import TokenScope
@@ -141,6 +143,60 @@ def test_if_one_node_fails_to_copy_no_node_replaces_anything(swarm, monkeypatch)
     said = swarm.shoal("stack copy-data --accept-losses shop staging", fails=True)
     assert said.count("got no copy, and is unchanged: the disk is full") == 2
     assert data_of(swarm, "staging") == before
+
+
+def test_it_says_that_what_earlier_copies_have_brought_is_deleted(swarm):
+    deploy(swarm, "staging")
+    assert "older data is deleted" in swarm.shoal("stack copy-data shop staging", fails=True)
+    assert "the next copy to staging deletes it" in swarm.shoal("stack copy-data --accept-losses shop staging")
+    assert "older data is deleted" not in swarm.shoal("stack copy-data --dry-run staging shop")
+
+
+def test_ctrl_c_leaves_the_data_as_it_was(swarm, monkeypatch):
+    deploy(swarm, "staging")
+    before, take, follow = data_of(swarm, "staging"), Daemon._take_held, stack_copy_data._follow
+    may_go_on = asyncio.Event()
+
+    async def slow(*arguments):
+        await may_go_on.wait()
+        await take(*arguments)
+
+    def interrupted(*_):
+        monkeypatch.setattr(stack_copy_data, "_follow", follow)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(Daemon, "_take_held", slow)
+    monkeypatch.setattr(stack_copy_data, "_follow", interrupted)
+    said = swarm.shoal("stack copy-data --accept-losses shop staging", fails=True)
+    may_go_on.set()
+    swarm.pass_seconds(120)
+    assert data_of(swarm, "staging") == before
+    assert said.count("is unchanged: it was cancelled") == 2
+
+
+def test_it_fails_if_the_migration_fails_only_on_the_copy(swarm, monkeypatch):
+    file = FILE.format(labels=PLAIN, password="same", version=15)
+    waits = "    depends_on: {migrate: {condition: service_completed_successfully}}\n"
+    swarm.deploy("staging", file + waits + "  migrate: {image: shop, environment: {EXITS: 'yes'}}\n")
+    copy, failure = "stack copy-data --accept-losses shop staging", "staging_migrate has not completed on the copy"
+    assert failure not in swarm.shoal(copy)
+    swarm.shoal("service update --detach --env-rm EXITS --env-add FLAW=crash:30 staging_migrate")
+    swarm.pass_seconds(60)
+    assert f"warning: {failure}" in swarm.shoal(copy)
+    # simulated programs don't read their data
+    monkeypatch.setattr(stack_copy_data, "_has_completed", lambda *_: True)
+    said = swarm.shoal(copy, fails=True)
+    assert "staging has the data of shop" in said
+    assert failure in said
+
+
+def test_nobody_waits_for_the_migration_of_a_stack_that_is_stopped(swarm):
+    file = FILE.format(labels=PLAIN, password="same", version=15)
+    waits = "    depends_on: {migrate: {condition: service_completed_successfully}}\n"
+    step = "  migrate: {image: shop, environment: {EXITS: 'yes'}, depends_on: {db: {condition: service_healthy}}}\n"
+    swarm.deploy("staging", file.replace("  db:\n", "  db:\n    healthcheck: {test: 'true'}\n") + waits + step)
+    swarm.shoal("service scale staging_db=0 staging_web=0")
+    assert "staging_migrate runs later" in swarm.shoal("stack copy-data --accept-losses shop staging")
 
 
 def test_a_token_needs_both_stacks_and_never_replaces_data_with_backups(swarm):

@@ -11,6 +11,7 @@ from shoal.core.top.ids import without_ids
 from shoal.core.top.rare_paths import folded_names, merged
 from shoal.core.top.releases import Slowdown, percentile_before, release_of_task, slowdown_of
 from shoal.core.top.tables import memory_growth
+from shoal.model.base import replace
 from shoal.model.top import PathTiming, ServiceReleases, ServiceUse, Timing
 
 
@@ -88,6 +89,12 @@ def test_many_rare_words_count_together_and_many_endpoints_do_not():
 def test_a_rare_page_that_is_slow_keeps_its_name():
     pages = [row(f"/{letter}") for letter in string.ascii_lowercase]
     assert requests_by_path([*pages, row("/report", milliseconds=3000), row("/")]) == {"/*": 26, "/report": 1, "/": 1}
+
+
+def test_words_still_count_together_after_a_release_has_made_them_slow():
+    fast = [row(f"/search/{letter}") for letter in string.ascii_lowercase]
+    slow = [replace(row(f"/search/{word}", milliseconds=900), source="next") for word in ("red", "blue", "green")]
+    assert {each.path for each in merged(fast + slow, folded_names(fast + slow, 1000))} == {"/search/*"}
 
 
 def test_the_number_of_paths_has_a_limit_and_no_request_is_lost():

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 import sys
+import time
 from collections.abc import Sequence
 from typing import Any
 from urllib.parse import quote
@@ -16,14 +18,16 @@ from shoal.cli.dry_runs import DRY_RUN, accepting
 from shoal.cli.effects import accept_flags, print_effects
 from shoal.cli.grammar import command, flag
 from shoal.cli.screen import say
+from shoal.cli.services.converge import POLL_SECONDS, NotConverged, ServiceWatch
 from shoal.cli.session import connect, fail_with
-from shoal.cli.volumes.progress import Display, answers, is_over
-from shoal.client.connection import Client
+from shoal.cli.volumes.progress import Display, answers, is_over, volume_path
+from shoal.client.connection import Client, RemoteError
 from shoal.core.effects.harm import harmful
 from shoal.core.effects.keys import key_of
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.json_types import Json
 from shoal.model.stacks.effects import Effect
+from shoal.model.volumes.moves import Phase
 
 NOT_COPIED = "nothing was copied"
 
@@ -35,7 +39,7 @@ NOT_COPIED = "nothing was copied"
 @click.argument("source", metavar="FROM")
 @click.argument("target", metavar="TO")
 def copy_data(source: str, target: str, **given: Any) -> None:
-    """The swarm goes on with it if this command is interrupted."""
+    """Ctrl-C cancels it while that is possible. If this command is killed, the swarm goes on with it."""
     if not source or not target or "/" in target:
         raise InvalidArgument("name the stack that has the data, and then the one that gets it")
     client, path = connect(), f"/shoal/stacks/{quote(target, safe='')}/data-copies"
@@ -53,9 +57,22 @@ def copy_data(source: str, target: str, **given: Any) -> None:
         _confirm_protected(effects, target, given["accept"] or ())
     else:
         Consent(given).obtain(effects, f"Replace the data of {target}?", NOT_COPIED)
+    # a step that fails anyway mustn't stop the job that is about to deploy its fix
+    sound_steps = [name for name in plan["RepeatedSteps"] if _has_completed(client, name)]
     begun = client.post(path, request | {"Accepted": list(map(key_of, harmful(effects)))})
-    moves = [_follow(client, f"{path}/{move_id}") for move_id in begun["MoveIDs"]]
-    _print_outcome(moves, source, target, has_replaced=bool(harmful(effects)))
+    paths = [f"{path}/{move_id}" for move_id in begun["MoveIDs"]]
+    try:
+        moves = [_follow(client, each) for each in paths]
+    except KeyboardInterrupt:
+        if not _cancel(client, paths):
+            click.echo(f"\nThe copy can't be cancelled, and goes on: {target} gets the data of {source}.", err=True)
+            raise
+        moves = [_follow(client, each) for each in paths]
+    _print_outcome(moves, source, target, has_replaced=bool(harmful(effects)), is_kept_once=not plan["IsProtected"])
+    errors = {name: error for name in begun["RepeatedSteps"] if (error := _await_step(client, name))}
+    for name in sorted(errors.keys() - sound_steps):
+        click.echo(f"warning: {errors.pop(name)}", err=True)
+    fail_with(list(errors.values()))
 
 
 def _confirm_protected(effects: Sequence[Effect], target: str, keys: Sequence[str]) -> None:
@@ -85,7 +102,47 @@ def _follow(client: Client, path: str) -> Json:
     raise ShoalError("the manager has stopped answering")
 
 
-def _print_outcome(moves: Sequence[Json], source: str, target: str, *, has_replaced: bool) -> None:
+def _cancel(client: Client, paths: Sequence[str]) -> bool:
+    """Whoever sees that the names are swapped presses Ctrl-C. Only an administrator may cancel a move."""
+    with contextlib.suppress(RemoteError):
+        moves = [client.get(each) for each in paths]
+        # once the first of several has filled all copies, the others wouldn't fail with it
+        early = (Phase.CHECKING, Phase.COPYING, *((Phase.STOPPING,) if len(moves) == 1 else ()))
+        if moves[0]["Phase"] in early:
+            client.post(volume_path(moves[0]["Volumes"][0], "cancel"))
+            return True
+    return False
+
+
+def _current_tasks(client: Client, service: str) -> list[Json]:
+    return list(client.get("/tasks", {"filters": {"service": [service], "_up-to-date": ["true"]}}))
+
+
+def _has_completed(client: Client, name: str) -> bool:
+    return any(task["Status"]["State"] == "complete" for task in _current_tasks(client, name))
+
+
+def _await_step(client: Client, name: str) -> str:
+    """Wait for a service that runs once, such as a migration, and return why it has failed on the copy."""
+    say(f"Waiting for {name} to run on the copy.")
+    specs = (each["Spec"] for each in client.get("/services"))
+    stopped = [spec["Name"] for spec in specs if spec["Mode"].get("Replicated", {}).get("Replicas") == 0]
+    watch = ServiceWatch(client, client.get(f"/services/{name}")["ID"], is_rollback=False, failed_services=stopped)
+    watch.must_complete = True
+    try:
+        while not watch.is_over(
+            client.get(f"/services/{name}"), _current_tasks(client, name), client.get("/nodes"), time.monotonic()
+        ):
+            time.sleep(POLL_SECONDS)
+    except NotConverged as error:
+        if all(task["Status"]["State"] == "pending" for task in _current_tasks(client, name)):
+            say(f"{name} runs later: {error.message}")
+            return ""
+        return f"{name} has not completed on the copy: {error.message}; see `shoal service logs {name}`"
+    return ""
+
+
+def _print_outcome(moves: Sequence[Json], source: str, target: str, *, has_replaced: bool, is_kept_once: bool) -> None:
     done = [name for move in moves if move["Phase"] == "done" for name in move["Volumes"]]
     errors = [
         f"{', '.join(move['Volumes'])} got no copy, and {'is' if len(move['Volumes']) == 1 else 'are'} unchanged: "
@@ -99,4 +156,6 @@ def _print_outcome(moves: Sequence[Json], source: str, target: str, *, has_repla
         say(f"The replaced data is kept; `shoal volume rm --replaced {shlex.join(volumes)}` removes it.")
     if has_replaced and any(name.startswith("/") for name in done):
         say("A replaced folder stays beside the new one as NAME.old-TIME.")
+    if has_replaced and done and is_kept_once:
+        say(f"If an earlier copy had brought that data, the next copy to {target} deletes it.")
     fail_with([*errors, *(move["StartError"] for move in moves if move["Phase"] == "done" and move["StartError"])])

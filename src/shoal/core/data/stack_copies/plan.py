@@ -46,6 +46,10 @@ from shoal.model.volumes.moves import Move
 from shoal.model.volumes.stack_copies import Original, StackCopy
 
 _WITH_BACKUPS = ("", gaps.NOT_YET, gaps.LEFT_OUT, gaps.ONLY_DUMP)
+_KEPT_ONCE = (
+    "of the data that earlier copies have brought to {}, only the last is kept; "
+    "older data is deleted, with all that was written to it"
+)
 
 
 class CopyOrder(NamedTuple):
@@ -96,6 +100,8 @@ def plan_copy(view: SecretsView, order: CopyOrder, new_id: NewId, now_ns: int) -
     elif steps:
         # the copy has the tables of another release
         moves[-1] = replace(moves[-1], repeated_steps=steps)
+    if replaced and not is_protected:
+        effects.append(Effect(kind=Kind.CAUTION, text=_KEPT_ONCE.format(target)))
     if replaced:
         effects.append(_replacement(order, replaced, is_protected))
     return CopyPlan(pairs, moves, effects, is_protected)
