@@ -30,8 +30,8 @@ async def signal_and_wait(
     loop, container = asyncio.get_running_loop(), live.container
     began_at = loop.time()
     looks_inside = container.config.signals_programs and not container.state.paused
-    main = await asyncio.to_thread(read_process, container.state.pid) if looks_inside else None
-    programs = launched_programs(main) if main is not None else []
+    before = await asyncio.to_thread(read_process, container.state.pid) if looks_inside or overtime else None
+    programs = launched_programs(before) if before is not None and looks_inside else []
     if not programs:
         await signal_main()
     waits: list[asyncio.Future[object]] = [asyncio.ensure_future(live.ended.wait())]
@@ -39,8 +39,8 @@ async def signal_and_wait(
     try:
         await asyncio.wait(waits, timeout=None if grace_seconds < 0 else grace_seconds)
         if overtime is not None and not waits[0].done():
-            main = await asyncio.to_thread(read_process, container.state.pid)
-            if main is not None and handles_signal(main, number):
+            after = await asyncio.to_thread(read_process, container.state.pid)
+            if before is not None and after is not None and handles_signal(before, after, number):
                 waits.append(asyncio.ensure_future(overtime()))
                 await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
                 grace_seconds = round(loop.time() - began_at)
@@ -72,7 +72,11 @@ def read_process(pid: int, depth: int = 0) -> Process | None:
     except (OSError, IndexError):
         return None
     caught = frozenset(bit + 1 for bit in range(mask.bit_length()) if mask >> bit & 1)
-    process = Process(pid=pid, words=tuple(words[:2]), caught=caught)
+    executable = ""
+    # a process that has just ended has none
+    with contextlib.suppress(OSError):
+        executable = (directory / "exe").readlink().name
+    process = Process(pid=pid, words=tuple(words[:2]), executable=executable, caught=caught)
     if depth == MAX_DEPTH or not may_wrap_program(process):
         return process
     pids: list[bytes] = []

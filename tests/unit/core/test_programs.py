@@ -16,7 +16,8 @@ SHELL, NPM, INIT = ("/bin/sh -c", frozenset({SIGINT})), ("npm run", BOTH), ("/sb
 def chain(*processes: tuple[str, frozenset[int]]) -> Process:
     children: tuple[Process, ...] = ()
     for pid, (command, caught) in reversed(list(enumerate(processes))):
-        children = (Process(pid=pid, words=tuple(command.split()), caught=caught, children=children),)
+        words = tuple(command.split())
+        children = (Process(pid=pid, words=words, executable="".join(words[:1]), caught=caught, children=children),)
     return children[0]
 
 
@@ -42,4 +43,23 @@ def chain(*processes: tuple[str, frozenset[int]]) -> Process:
 def test_who_gets_the_signal(processes, signalled, is_handled):
     main = chain(*processes)
     assert [each.pid for each in launched_programs(main)] == signalled
-    assert handles_signal(main, SIGTERM) == handles_signal(main, SIGINT) == is_handled
+    assert handles_signal(main, main, SIGTERM) == handles_signal(main, main, SIGINT) == is_handled
+
+
+@pytest.mark.parametrize(
+    ("wrappers", "command", "is_handled"),
+    [
+        ((NPM, SHELL), "node worker.js", True),
+        ((INIT,), "node worker.js", True),
+        ((), "python worker.py", True),
+        # it looks like one that never had a handler, and would hold up every release
+        ((), "node worker.js", False),
+    ],
+)
+def test_a_program_may_remove_its_handler_when_the_signal_arrives(wrappers, command, is_handled):
+    before, after = chain(*wrappers, (command, BOTH)), chain(*wrappers, (command, frozenset()))
+    assert handles_signal(before, after, SIGTERM) == is_handled
+
+
+def test_a_program_that_has_ended_gets_no_time():
+    assert not handles_signal(chain(INIT, WORKER), chain(INIT), SIGTERM)

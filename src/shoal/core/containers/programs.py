@@ -15,14 +15,19 @@ from shoal.model.base import Struct
 _INITS = re.compile(r"docker-init|tini(-static)?|dumb-init|catatonit")
 _LAUNCHERS = re.compile(r"(npm|npx|pnpm|yarn|yarnpkg)(-cli|-[\d.]+)?(\.[cm]?js)?")
 _SHELLS = re.compile(r"(a|ba|da)?sh")
-_INTERPRETERS = re.compile(rf"node(js)?|{_SHELLS.pattern}")
+_NODE = re.compile(r"node(js)?")
+_INTERPRETERS = re.compile(rf"{_NODE.pattern}|{_SHELLS.pattern}")
 
 
 class Process(Struct):
-    """`words`: the start of its command line. `caught`: the signals that it has a handler for."""
+    """`words`: the start of its command line, which it can change, unlike the name of its `executable`.
+
+    `caught`: the signals that it has a handler for.
+    """
 
     pid: int
     words: tuple[str, ...]
+    executable: str = ""
     caught: frozenset[int] = frozenset()
     children: tuple[Process, ...] = ()
 
@@ -41,17 +46,29 @@ def launched_programs(process: Process, *, is_launched: bool = False) -> list[Pr
     return [each for child in process.children for each in launched_programs(child, is_launched=is_launched)]
 
 
-def handles_signal(main: Process, number: int) -> bool:
-    """Whether a program that gets a container's stop signal has a handler for it.
+def handles_signal(before: Process, after: Process, number: int) -> bool:
+    """Whether a program is acting on a container's stop signal, given the main process before it and a while after.
 
-    Node.js has one of its own until the first signal, so only ask some time after that.
+    A program may remove its handler when the signal arrives, so that a second one ends it. But Node.js has such a
+    handler of its own, which tries to end the process, and the kernel doesn't let a container's main process end so.
     """
+    if _handlers(after, number):
+        return True
+    is_doubtful = _NODE.fullmatch(before.executable) is not None
+    had_handler = _handlers(before, number) - ({before.pid} if is_doubtful else set())
+    return any(each.pid in had_handler for each in _receivers(after))
+
+
+def _receivers(main: Process) -> list[Process]:
     if programs := launched_programs(main):
-        return any(number in each.caught for each in programs)
-    if _is_named(_INITS, main):
-        return any(handles_signal(child, number) for child in main.children)
-    # every shell catches this one while it waits
-    return number in main.caught and not (number == SIGINT and may_wrap_program(main))
+        return programs
+    return [each for child in main.children for each in _receivers(child)] if _is_named(_INITS, main) else [main]
+
+
+def _handlers(main: Process, number: int) -> set[int]:
+    # every shell catches SIGINT while it waits
+    catching = (each for each in _receivers(main) if number in each.caught)
+    return {each.pid for each in catching if not (number == SIGINT and may_wrap_program(each))}
 
 
 def _is_launcher(process: Process) -> bool:

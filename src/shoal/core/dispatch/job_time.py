@@ -1,7 +1,7 @@
 """Decides how long a stopping task may take to finish its job. Pure.
 
 The leader allows extra time to the tasks that a release replaces. Their nodes then give it to those that listen on no
-port, and still handle their stop signal at the end of the usual grace period (`agent/task_stop.py`).
+port, and are acting on their stop signal at the end of the usual grace period (`agent/task_stop.py`).
 """
 
 from __future__ import annotations
