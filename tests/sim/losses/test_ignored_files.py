@@ -150,6 +150,35 @@ def test_what_a_build_may_need_takes_a_decision(context, team, files, path):
     assert not context
 
 
+@pytest.mark.parametrize(
+    ("files", "sent"),
+    [
+        (building("COPY . ."), set()),
+        (building("COPY * */config site /"), set()),
+        (building("COPY . .\nRUN apt-get install git"), set()),
+        (building("COPY site /\nRUN git clone other && git describe"), set()),
+        (building("COPY . .\nRUN git describe", {"./.git": "omit"}), set()),
+        (building("COPY . .\nCOPY .git/HEAD /"), {".git/HEAD"}),
+        (building("COPY . .") | {".dockerignore": ".git\n!.git/HEAD"}, {".git/HEAD"}),
+        (building("COPY .git /"), {".git/HEAD", ".git/config"}),
+        (building("RUN --mount=source=.git,target=.git git describe"), {".git/HEAD", ".git/config"}),
+        (building("COPY . .\nRUN git describe", {"./.git": "send"}), {".git/HEAD", ".git/config"}),
+    ],
+)
+def test_a_build_gets_only_what_a_file_names_of_a_repository(context, team, files, sent):
+    ann = team.begin(files)
+    write(ann, {"site/.git/config": ""})
+    assert is_quiet(team.deploy(ann))
+    assert context & {".git/HEAD", ".git/config", "site/.git/config", "site/index.html"} == {*sent, "site/index.html"}
+
+
+def test_a_build_that_asks_git_takes_a_decision(context, team):
+    ann = team.begin(building("COPY . .\nRUN echo $(git rev-parse HEAD) >version"))
+    assert "{./.git: send}" in team.deploy(ann, fails=True)
+    commit(ann, building("COPY . ."))
+    assert "Building without ./.git" in team.deploy(ann)
+
+
 def test_a_file_that_a_build_has_copied_takes_a_decision_in_every_checkout(context, team, monkeypatch):
     ann = team.begin(building("COPY . ."))
     write(ann, LITTER)

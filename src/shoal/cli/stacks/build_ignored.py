@@ -1,4 +1,4 @@
-"""Keeps what git ignores out of the contexts of builds, unless a file names it."""
+"""Keeps repositories and what git ignores out of the contexts of builds, unless a file names them."""
 
 from __future__ import annotations
 
@@ -20,10 +20,11 @@ from shoal.compose.file_choices import OMIT, SEND, file_choices
 from shoal.compose.loading.paths import is_remote
 from shoal.compose.loading.project import Project
 from shoal.compose.problems import Problems
-from shoal.core.build.copies import copied_patterns, is_copied
+from shoal.core.build.copies import asks_git, copied_patterns, is_copied
 from shoal.core.build.ignore import IgnoreRules
 from shoal.core.effects.harm import at_level
 from shoal.core.project_files.ignored import Doubt, LeftOut, is_deployed, is_own_env_file, may_be_needed
+from shoal.core.project_files.repositories import GIT, is_of_repository
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.model.base import replace
 from shoal.model.containers.project_files import PROJECT
@@ -38,6 +39,7 @@ class _Context(NamedTuple):
     root: Path
     rules: IgnoreRules
     copied: list[str]
+    asks_git: bool = False
 
 
 def without_ignored_files(
@@ -85,7 +87,8 @@ def _contexts_of(build: ImageBuild) -> Iterator[_Context]:
     except ShoalError:
         # the build itself reports what can't be read
         return
-    yield _Context(build.context, local.context, local.rules, copied_patterns(local.dockerfile, arguments))
+    copied = copied_patterns(local.dockerfile, arguments)
+    yield _Context(build.context, local.context, local.rules, copied, asks_git(local.dockerfile))
     for name, path in build.other_contexts().items():
         try:
             rules = read_rules(resolved(path), None)
@@ -125,7 +128,11 @@ class _Checkout:
             if self.is_omitted(file):
                 continue
             entry, children = entry_of(name, path, file)
-            if not is_copied(path, context.copied):
+            if is_of_repository(path):
+                if not is_copied(path, context.copied):
+                    continue
+                doubt = Doubt.IS_READ_BY_GIT if context.asks_git and path == GIT else Doubt.NONE
+            elif not is_copied(path, context.copied):
                 doubt = Doubt.NONE
             elif not file.is_dir() and self._is_private(file, path):
                 doubt = Doubt.IS_PRIVATE

@@ -12,6 +12,7 @@ from fnmatch import fnmatchcase
 from shoal.core.build.dockerfile import instructions_of
 from shoal.core.build.inputs import ANY_VARIABLE, expanded
 
+_QUESTION_TO_GIT = re.compile(r"\bgit\s+(describe|rev-parse|rev-list|log|show)\b")
 _FLAGS = re.compile(r"(?:--\S+\s+)*")
 
 
@@ -29,6 +30,11 @@ def copied_patterns(dockerfile: str, arguments: Mapping[str, str], context: str 
                     values[name] = expanded(default, values)
         patterns += [expanded(source, values) for source in _sources(word.upper(), rest, context)]
     return [posixpath.normpath(ANY_VARIABLE.sub("*", pattern).lstrip("/")) for pattern in patterns]
+
+
+def asks_git(dockerfile: str) -> bool:
+    """Whether it reads a commit or a tag. In `$(git describe)`, that would fail unnoticed without a repository."""
+    return any(map(_QUESTION_TO_GIT.search, instructions_of(dockerfile)))
 
 
 def _sources(word: str, rest: str, context: str) -> Iterator[str]:

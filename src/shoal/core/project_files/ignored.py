@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from shoal.core.losses.generated import BUNDLE_ENDINGS, is_build_folder, is_in_build_folder, is_leftover
 from shoal.core.project_files.private import is_env_file_name
+from shoal.core.project_files.repositories import is_git_name
 from shoal.model.containers.release_sources import SourceFiles
 
 # a build installs these by itself, but nothing does that for a mount
@@ -30,6 +31,7 @@ class Doubt(StrEnum):
     # an env file, or the file of a secret
     IS_PRIVATE = "is-private"
     IS_LIVE = "is-live"
+    IS_READ_BY_GIT = "is-read-by-git"
 
 
 class LeftOut(NamedTuple):
@@ -103,3 +105,7 @@ class Names:
     def spell_out(self, path: str) -> bool:
         """Whether one is the file's own name."""
         return path.split("/") in self._patterns
+
+    def of_repositories(self) -> Names:
+        """Keep the patterns that have a `.git` in them. Neither a folder around one nor `*` names it."""
+        return Names(["/".join(each) for each in self._patterns if any(map(is_git_name, each))])

@@ -32,3 +32,8 @@ def is_private_in_repository(parts: Sequence[str]) -> bool:
 def leads_into_repository(parts: Sequence[str]) -> bool:
     """Whether a path is a `.git`, or something private in one."""
     return any(is_git_name(name) and is_private_in_repository(parts[at + 1 :]) for at, name in enumerate(parts))
+
+
+def is_of_repository(path: str) -> bool:
+    """Whether a path is a `.git`, or anything in one."""
+    return any(map(is_git_name, path.split("/")))

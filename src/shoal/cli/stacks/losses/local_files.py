@@ -28,7 +28,7 @@ from shoal.core.losses.files import LFS, LocalFiles
 from shoal.core.losses.generated import is_in_build_folder, is_leftover
 from shoal.core.losses.listings import DIGEST_CHARACTERS, entry_for, folders_around, project_path, with_folders
 from shoal.core.project_files.merging import winner_of
-from shoal.core.project_files.repositories import is_git_name
+from shoal.core.project_files.repositories import is_of_repository
 from shoal.core.project_files.signatures import FOLDER, content_of
 from shoal.errors import ShoalError
 from shoal.lib.user_files import read_user_text
@@ -234,8 +234,7 @@ def _files_of_context(project: Project, rules: _ContextRules, deployed: SourceFi
             entries.update(included(root, ignore_rules))
     files = {}
     for path, entry in entries.items():
-        is_of_git = any(map(is_git_name, path.split("/")))
-        if not is_of_git and not entry.is_dir(follow_symlinks=False):
+        if not is_of_repository(path) and not entry.is_dir(follow_symlinks=False):
             files[project_path(name, path)] = entry.path
     ignored: list[str] = []
     untracked: list[str] = []

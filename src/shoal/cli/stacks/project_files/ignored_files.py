@@ -1,4 +1,4 @@
-"""Walks a folder for the paths that git ignores and no file names. `core/project_files/ignored.py` has the rule."""
+"""Walks a folder for the paths that git ignores or owns, and no file names (`core/project_files/ignored.py`)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.build.ignore import IgnoreRules, Verdict
 from shoal.core.project_files.ignored import Names, is_own_env_file
-from shoal.core.project_files.repositories import is_git_name
+from shoal.core.project_files.repositories import is_git_name, is_of_repository
 from shoal.errors import InvalidArgument
 from shoal.lib.user_files import check_depth
 
@@ -46,6 +46,8 @@ def unnamed_in_mount(project: Project, stack: Stack, source: str, naming: Collec
         return is_own_env_file(path) and git.ignores(file)
 
     paths = unnamed_paths(root, git, names, IgnoreRules(()), is_private, withheld_files(project, stack, ()))
+    # the scan of a mount decides about repositories
+    paths = [path for path in paths if not is_of_repository(path)]
     return {path: PRIVATE if is_own_env_file(path) and (root / path).is_file() else IGNORED for path in paths}
 
 
@@ -74,9 +76,11 @@ def unnamed_paths(
             path, file = posixpath.join(prefix, entry.name), Path(entry.path)
             verdict, is_folder = rules.judge(path, parent), entry.is_dir(follow_symlinks=False)
             is_searched = is_folder and rules.may_include_below(path)
-            if is_git_name(entry.name) or (verdict.is_ignored and not is_searched):
+            if verdict.is_ignored and not is_searched:
                 continue
-            if not is_folder and is_private(file, path):
+            if is_git_name(entry.name):
+                yield from () if verdict.is_ignored else _unnamed_in_repository(file, path, names.of_repositories())
+            elif not is_folder and is_private(file, path):
                 if not names.spell_out(path) and not git.tracks(file):
                     yield path
             elif (
@@ -93,6 +97,17 @@ def unnamed_paths(
         return list(below(root, "", Verdict()))
     except OSError as error:
         raise InvalidArgument(f"git can't tell what it ignores in {root}: {error.strerror}") from None
+
+
+def _unnamed_in_repository(file: Path, path: str, names: Names) -> Iterator[str]:
+    """`COPY .git/HEAD` must not bring the history along, or the token in `config`."""
+    if names.cover(path):
+        return
+    if file.is_dir() and not file.is_symlink() and names.lead_into(path):
+        for child in sorted(file.iterdir()):
+            yield from _unnamed_in_repository(child, f"{path}/{child.name}", names)
+    else:
+        yield path
 
 
 def _is_wanted(path: str, names: Names, *, is_folder: bool) -> bool:

@@ -18,6 +18,7 @@ from shoal.core.losses.generated import is_leftover
 from shoal.core.losses.listings import project_path
 from shoal.core.losses.loss import listed_paths
 from shoal.core.project_files.ignored import Doubt, LeftOut, is_deployed, may_be_needed
+from shoal.core.project_files.repositories import is_of_repository
 from shoal.model.deployments import LiveRelease
 from shoal.model.stacks.effects import Effect, obstacle
 
@@ -25,6 +26,8 @@ _REASONS = {
     Doubt.MAY_BE_NEEDED: "git ignores this, so {user} doesn't get it unasked, but may need it",
     Doubt.IS_PRIVATE: "{user} would copy this, but gets no env file or secret from outside git unasked",
     Doubt.IS_LIVE: "git ignores this, so {user} no longer gets it unasked, but the live release has it",
+    Doubt.IS_READ_BY_GIT: "{user} gets no repository unasked, since that has your history and often a token, "
+    "but its Dockerfile runs git",
 }
 
 
@@ -63,6 +66,9 @@ def left_out_effects(left_out: Sequence[LeftOut]) -> Iterator[Effect]:
     """Yield a line about what is simply left out, and the obstacles."""
     yield from _obstacles(left_out)
     paths = {each.path for each in left_out if not each.doubt}
+    if of_git := set(filter(is_of_repository, paths)):
+        yield Effect(text=f"Building without {listed_paths(of_git)}")
+    paths -= of_git
     # leftovers must not crowd out the others
     if paths := {path for path in paths if not is_leftover(path)} or paths:
         yield Effect(text=f"Leaving out what git ignores, such as {listed_paths(paths)}")
