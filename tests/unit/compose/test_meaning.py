@@ -173,7 +173,7 @@ OWN_NAME = "healthcheck: {test: 'curl http://a:80/'}"
     [
         ("volumes: [/data]", ""),
         ("command: sleep 1 2>&1", "services.a.command: no shell runs this, so the program gets >"),
-        ("entrypoint: a && b", "services.a.entrypoint: no shell runs this, so the program gets &"),
+        ("entrypoint: a --url=b&c", "services.a.entrypoint: no shell runs this, so the program gets &"),
         ("""command: sh -c "a | \\"b;\\"" 'c>' \\;""", ""),
         ("command: [a, '&&']", ""),
         ("command: a\u00a0b", "a no-break or invisible space separates no arguments"),
@@ -194,6 +194,12 @@ OWN_NAME = "healthcheck: {test: 'curl http://a:80/'}"
 def test_what_must_differ_is_said(settings, warning):
     warnings = sentences(stack(f"a: {{image: i, {settings}}}", "b: {image: i}"))
     assert [warning in each for each in warnings] == [True] * bool(warning)
+
+
+@pytest.mark.parametrize("setting", ["entrypoint: a && b", "command: a; b", "command: a=b&c | d", "command: a >log"])
+def test_a_command_that_needs_a_shell_is_refused(setting):
+    with pytest.raises(InvalidArgument, match=r"no shell runs this.*write \[sh, -c, COMMAND\]"):
+        stack(f"a: {{image: i, {setting}}}")
 
 
 def test_only_a_service_that_neither_restarts_nor_serves_may_finish():

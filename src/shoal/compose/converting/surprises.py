@@ -1,4 +1,4 @@
-"""Warns about settings that are converted, but don't do on a swarm what they do with Compose."""
+"""Warns about settings that don't do on a swarm what they do with Compose, and refuses a command for a shell."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 
 from shoal.compose.converting.conversion import Conversion, Fields
+from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.yaml_errors import ODD_SPACE
 from shoal.lib.json_types import Json
 
@@ -19,13 +20,8 @@ def warn_of_surprises(conversion: Conversion, services: Mapping[str, Fields], sp
     for name, fields in services.items():
         spec = specs[name]
         for key in ("entrypoint", "command"):
-            if key in fields and (sign := _shell_sign(fields[key].value)):
-                conversion.warn(
-                    fields[key],
-                    f"no shell runs this, "
-                    f"so the program gets {sign} and what follows as arguments, "
-                    "while Compose drops them; remove them, or write [sh, -c, COMMAND]",
-                )
+            if key in fields:
+                _check_shell_signs(conversion, fields[key])
             if key in fields and isinstance(fields[key].value, str) and ODD_SPACE.search(fields[key].value):
                 conversion.warn(fields[key], "a no-break or invisible space separates no arguments; retype the spaces")
         if "deploy" in fields and (trap := _schedule_trap(spec)):
@@ -54,9 +50,19 @@ def _schedule_trap(spec: Json) -> str:
     return ""
 
 
-def _shell_sign(command: object) -> str:
-    signs = (match[1] for match in _SHELL_PARTS.finditer(command)) if isinstance(command, str) else ()
-    return next(filter(None, signs), "")
+def _check_shell_signs(conversion: Conversion, command: Cursor) -> None:
+    """`migrate && serve` would never serve. Within a word, as in a URL, the sign is probably meant for the program."""
+    text = command.value if isinstance(command.value, str) else ""
+    signs = [match for match in _SHELL_PARTS.finditer(text) if match[1]]
+    if not signs:
+        return
+    apart = [sign for sign in signs if any(map(str.isspace, text[max(sign.start() - 1, 0) : sign.end() + 1]))]
+    what = f"no shell runs this, so the program gets {(apart or signs)[0][1]} and what follows as arguments"
+    if apart:
+        with conversion.problems.caught():
+            raise command.error(f"{what}; write [sh, -c, COMMAND], or put the sign in quotes if it is an argument")
+    else:
+        conversion.warn(command, f"{what}, while Compose drops them; remove them, or write [sh, -c, COMMAND]")
 
 
 def _may_check_another_task(name: str, spec: Json) -> bool:
