@@ -7,6 +7,7 @@ import socket
 from contextlib import suppress
 from pathlib import Path
 
+from shoal.core.services.database_images import is_server_image
 from shoal.engine.streams.execs import check_runs
 from shoal.errors import Conflict
 from shoal.lib.system_calls import setns
@@ -65,16 +66,19 @@ def _connect(container: Container, port: int) -> socket.socket:
                 raise Conflict(f"TCP port {port} in {container.config.name} accepts no connection in time") from None
             except OSError:
                 continue
-    raise Conflict(f"nothing listens on TCP port {port} in {container.config.name}")
+    over = " over IPv4" if is_server_image(container.config.image) else ""
+    raise Conflict(f"nothing listens on TCP port {port}{over} in {container.config.name}")
 
 
 def _ways_in(container: Container) -> list[tuple[str, str]]:
     """Return the source and the destination of each attempt.
 
     Databases let in clients at 127.0.0.1 and ::1 without a password, and every user of a laptop reaches a forwarded
-    port. So the client has the container's own address, even for a server that listens only on loopback.
+    port. So the client has the container's own address, even for a server that listens only on loopback. IPv6 has no
+    second address for loopback, so only a program that is no known database gets a client at ::1.
     """
     own = [address.partition("/")[0] for address in container.config.addresses]
     ipv4 = next((address for address in own if ":" not in address), OTHER_LOOPBACK)
     ipv6 = next((address for address in own if ":" in address), "::1")
-    return [*((address, address) for address in own), (ipv4, "127.0.0.1"), (ipv6, "::1")]
+    ways = [*((address, address) for address in own), (ipv4, "127.0.0.1"), (ipv6, "::1")]
+    return [way for way in ways if way[0] != "::1" or not is_server_image(container.config.image)]
