@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from shoal.core.data.standby.leases import awaits_failover, binds
 from shoal.core.deployments.crashes import SETTLED_NS, Crashes
 from shoal.core.deployments.manual_changes import has_other_release_since
 from shoal.core.members.primary import primary_of
@@ -30,7 +31,15 @@ from shoal.core.services.defaults import is_job, is_replicated, restart_policy, 
 from shoal.core.services.kinds import has_clients, is_meant_to_end, is_server_only_by_its_past, with_present_kind
 from shoal.core.services.run_history import RUNNING, runs_of, runs_text
 from shoal.core.services.scheduled_runs import has_scheduled_runs
-from shoal.core.settings.service import DEPENDS_ON, DRAIN, HTTPS_PORT, PRIMARY, PROMOTE_AFTER, drain_time_ns
+from shoal.core.settings.service import (
+    DEPENDS_ON,
+    DRAIN,
+    HTTPS_PORT,
+    PRIMARY,
+    PROGRESS_DEADLINE,
+    PROMOTE_AFTER,
+    drain_time_ns,
+)
 from shoal.core.tasks.finishing import FINISHING_TEXT, is_finishing
 from shoal.core.tasks.listening import (
     IMAGE_PORT,
@@ -52,6 +61,8 @@ from shoal.model.base import Struct
 from shoal.model.objects import Service, Task, node_name
 from shoal.model.states import Phase, TaskCause, TaskState, Verdict
 from shoal.model.status.finding import listed
+from shoal.model.status.waits import WaitKind
+from shoal.model.volumes.standby import POOL_LEASES
 
 # right after the change that ends a wait, the task still shows it
 RECONSIDER_NS = 2 * SECOND_NS
@@ -128,7 +139,7 @@ class ServiceReporter:
             node = node_name(self._view.node(lost.node_id), lost.node_id)
             return self._as(Condition.FAILED, f"its node {node} went down before it had completed")
         if waiting := self._wait_for_lost_node():
-            return self._as(Condition.WAITING_FOR_NODE, waiting)
+            return self._without_node(waiting)
         if guessing := self._guessing_task(has_worked=has_worked):
             ports = ports_text(guessing.status.http_ports)
             return self._as(Condition.FAILED, f"ports {ports} answer HTTP: set {HTTPS_PORT.label} to that of the site")
@@ -156,7 +167,7 @@ class ServiceReporter:
         if has_scheduled_runs(self._service.spec) or is_under_way(self._service):
             return self.report(expects_rollback=True)
         if waiting := self._wait_for_lost_node():
-            return self._as(Condition.WAITING_FOR_NODE, waiting)
+            return self._without_node(waiting)
         self._current = [task for task in self._present if not task.withheld]
         report = self._by_tasks(is_monitored=False)
         is_looping = self._since_ns and self._crashes.looping_slot_count()
@@ -311,6 +322,19 @@ class ServiceReporter:
         if is_just_written or not self._present or self._away() != self._present:
             return ""
         return self._present[-1].status.err
+
+    def _without_node(self, waiting: str) -> ServiceReport:
+        """A deployment outlasts a failover that needs no person. If that doesn't come, the node is simply away."""
+        away, deadline_ns = self._away(), PROGRESS_DEADLINE.of(self._service.spec.labels)
+        if away and self._now_ns - self._since_ns < deadline_ns and all(map(self._awaits_failover, away)):
+            return self._as(Condition.BUSY, "its node is down, and its data is about to fail over")
+        return self._as(Condition.WAITING_FOR_NODE, waiting)
+
+    def _awaits_failover(self, task: Task) -> bool:
+        wait, node = wait_of(task, WaitKind.DATA_NODE), self._view.node(task.awaited_node_id)
+        if wait is None or node is None or not awaits_failover(self._view, node, self._now_ns):
+            return False
+        return binds(POOL_LEASES.get(self._view, node.id), wait.subject)
 
     def _held_by_absent_member(self) -> str:
         """Return why an update has come to a halt, if a quorum can't spare a second member while one is away."""
