@@ -10,7 +10,7 @@ from shoal.model.containers.release_sources import ReleaseSources
 from shoal.model.records import RecordKind
 from shoal.model.specs import ServiceSpec
 from shoal.model.stacks.deployed_services import DeployedService
-from shoal.model.stacks.effects import ValueLedger
+from shoal.model.stacks.effects import DatabasePasswords, ValueLedger
 from shoal.model.stacks.projects import ProjectIdentity
 
 
@@ -290,5 +290,7 @@ DEPLOYMENT_HEADS = RecordKind(DEPLOYMENTS.topic, DeploymentHead)
 FILLED_FOLDERS = RecordKind("filled-folders", FilledFolders)
 STACK_FOLDERS = RecordKind("stack-folders", StackFolders)
 VALUE_LEDGERS = RecordKind("stack-values", ValueLedger)
+# by the volume or folder, which outlives its server and its stack
+DATABASE_PASSWORDS = RecordKind("database-passwords", DatabasePasswords)
 # by the name of the stack
 STACK_PROJECTS = RecordKind("stack-projects", ProjectIdentity)

@@ -438,6 +438,41 @@ def test_a_new_password_for_a_database_with_files_is_harmful(swarm, variable):
     deploy(swarm, " ".join(re.findall(r"--accept login-goes\S+\w", printed)), db=database("third-value"))
 
 
+def with_password(value):
+    return postgres("postgres:17") | {"environment": {"POSTGRES_PASSWORD": value, "STOPS_IN": "0.1"}}
+
+
+@pytest.mark.parametrize("removal", ["stack rm", "pruning"])
+def test_a_volume_keeps_its_password_when_its_server_is_removed(swarm, removal):
+    deploy(swarm, db=with_password("first-value"))
+    show(swarm, SERVER_FILES)
+    if removal == "pruning":
+        deploy(swarm, "--accept-losses", web=worker(1, volumes=[]))
+    else:
+        swarm.shoal("stack rm shop")
+    swarm.pass_seconds(120)
+    printed = deploy(swarm, fails=True, db=with_password("second-value"))
+    assert ("shop_data is from an earlier deployment" in printed, "-value" in printed) == (True, False)
+    deploy(swarm, "--dry-run", db=with_password("first-value"))
+    deploy(swarm, re.findall(r"--accept login-goes\S+\w", printed)[0], db=with_password("second-value"))
+
+
+def test_a_password_that_was_changed_by_hand_counts_after_a_removal(swarm):
+    deploy(swarm, db=with_password("first-value"))
+    show(swarm, SERVER_FILES)
+    swarm.shoal("service update --env-add POSTGRES_PASSWORD=second-value shop_db")
+    swarm.shoal("stack rm shop")
+    deploy(swarm, fails=True, db=with_password("first-value"))
+    deploy(swarm, db=with_password("second-value"))
+
+
+def test_a_password_goes_with_its_volume(swarm):
+    deploy(swarm, db=with_password("first-value"))
+    show(swarm, SERVER_FILES)
+    swarm.shoal("stack rm --volumes --force shop")
+    deploy(swarm, db=with_password("second-value"))
+
+
 def test_new_data_that_no_backup_can_save_is_harmful_once(swarm):
     def deploy_media(release, flags="", fails=False, **labels):
         options = {"type": "nfs", "o": "addr=10.0.0.9", "device": ":/media"}

@@ -9,10 +9,13 @@ import pytest
 from shoal.agent.volumes.file_servers import served_plugin_volumes
 from shoal.core.cluster.recovery import RECOVERY_KEY
 from shoal.core.data.backups.external import RECIPE_LABEL, RECIPE_MEMBER
-from shoal.errors import Conflict
+from shoal.errors import Conflict, InvalidArgument
 from shoal.lib.units import SECOND_NS
+from shoal.manager.group.certificates import CertificateAuthority
 from shoal.model.backups import RECOVERIES, Recovery
 from shoal.model.base import replace
+from shoal.model.node_port import CertificateCall
+from shoal.model.states import Role
 from tests.sim.cluster.light.volumes import Daemon
 from tests.sim.decisions.shared_storage import EARLIER_LEASE, NFS, database, deploy, lease_of, waits, writers
 from tests.sim.remedies.test_waits import WITH_SOCKET, give_volume, lose_volume, other_worker
@@ -327,3 +330,31 @@ def test_a_worker_gets_no_key_to_the_swarms_state_through_the_recipe(swarm, read
     reader.finds("exposed-state-key")
     swarm.shoal("service update -d --constraint-add node.role==manager early")
     reader.ends()
+
+
+def test_no_worker_comes_later_for_the_key_to_the_swarms_state(swarm):
+    recipe = f"--label {RECIPE_LABEL}={RECIPE_MEMBER} --secret source=backups,target=recipe-archive"
+    swarm.database(is_backed_up=True)
+    swarm.shoal("swarm update --backup-repository backups")
+    swarm.shoal("node update --label-add db=yes h1")
+    swarm.shoal(f"service create -d --name member {recipe} --constraint node.labels.db==yes app")
+    assert "could then run on this worker" in swarm.shoal("node update --label-add db=yes h2", fails=True)
+    swarm.shoal("node update --label-add other=yes h2")
+    assert join(swarm, "worker") == "worker"
+
+    swarm.promote("h2", "h3", "h4")
+    swarm.shoal(f"node rm --force {NEW_NODE}")
+    swarm.shoal("service update -d --constraint-rm node.labels.db==yes member")
+    with pytest.raises(InvalidArgument, match="make the node a manager"):
+        join(swarm, "worker")
+    assert join(swarm, "manager") == "manager"
+    swarm.shoal("node demote h4")
+
+
+NEW_NODE = "n" * 25
+
+
+def join(swarm, role):
+    authority = CertificateAuthority(swarm.store, mock.AsyncMock(), mock.Mock(new=lambda: NEW_NODE))
+    with mock.patch.multiple(authority, role_of=lambda _token: Role(role), root=str):
+        return swarm.world.run(authority.admit(CertificateCall(request="", token=""))).role

@@ -6,7 +6,7 @@ import posixpath
 import re
 import shlex
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 from shoal.core.databases.servers import Server
 from shoal.core.effects.keys import digest_of
@@ -15,8 +15,9 @@ from shoal.core.services.data_sources import written_mounts
 from shoal.core.services.database_images import server_of
 from shoal.core.services.defaults import container_of
 from shoal.core.tasks.payload_files import SECRETS_DIRECTORY
+from shoal.model.base import replace
 from shoal.model.specs import ServiceSpec
-from shoal.model.stacks.effects import Effect, Kind
+from shoal.model.stacks.effects import DatabasePasswords, Effect, Kind
 
 
 def database_effects(live: Release, wanted: Release, written: Collection[str], digest_key: str) -> Iterator[Effect]:
@@ -32,6 +33,30 @@ def database_effects(live: Release, wanted: Release, written: Collection[str], d
                 yield _password_effect(server, before, variable, digest_of(digest_key, old, new))
         yield from _account_effects(server, before, after)
         yield from _directory_effects(server, before, after)
+
+
+def passwords_of(release: Release, spec: ServiceSpec, digest_key: str) -> DatabasePasswords:
+    server = server_of(spec)
+    values = {variable: _password(release, spec.name, variable) for variable in (server.passwords if server else ())}
+    digests = {variable: digest_of(digest_key, value) for variable, value in values.items() if value}
+    return DatabasePasswords(digest_key=digest_key, digests=digests)
+
+
+def left_password_effects(
+    live: Release, wanted: Release, by_source: Mapping[str, DatabasePasswords]
+) -> Iterator[Effect]:
+    """Compare new servers with removed ones, as after `stack rm`. `by_source`: for the data that still has files."""
+    for name in sorted(wanted.specs.keys() - live.specs.keys()):
+        spec = wanted.specs[name]
+        if (server := server_of(spec)) is None or _with_same_files(live, wanted, spec, by_source) is not None:
+            continue
+        for source in sorted(written_mounts(spec, "", 1).keys() & by_source.keys())[:1]:
+            old = by_source[source]
+            for variable, digest in passwords_of(wanted, spec, old.digest_key).digests.items():
+                if old.digests.get(variable, digest) != digest:
+                    effect = _password_effect(server, spec, variable, digest_of(old.digests[variable], digest))
+                    remedy = f"{source} is from an earlier deployment: deploy with its password, and change that later"
+                    yield replace(effect, remedy=remedy)
 
 
 def _with_same_files(live: Release, wanted: Release, spec: ServiceSpec, written: Collection[str]) -> ServiceSpec | None:

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
 
+from shoal.core.data.copies.provisional import may_have
 from shoal.core.data.standby.waiting_services import waiting_services
 from shoal.core.deployments import history
 from shoal.core.deployments.undoing import kind_that_holds_back
 from shoal.core.effects.comparison import Circumstances, compare
 from shoal.core.effects.data_facts import data_facts, unsavable_effects, with_unwritten, written_sources
-from shoal.core.effects.databases import database_effects
+from shoal.core.effects.databases import database_effects, left_password_effects, passwords_of
 from shoal.core.effects.harm import level_of
 from shoal.core.effects.keys import salted
 from shoal.core.effects.ledger import (
@@ -27,6 +28,7 @@ from shoal.core.effects.rollbacks import is_same_release, standing_rollback, und
 from shoal.core.effects.shared_names import SharedNetwork, name_effects
 from shoal.core.losses.live import changed_by_hand, live_release
 from shoal.core.networks.kinds import is_overlay
+from shoal.core.services.data_sources import written_mounts
 from shoal.core.services.database_images import is_database_server
 from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.payload_versions import data_by_version
@@ -36,10 +38,10 @@ from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.manager.control.service_payloads import uses_of
 from shoal.model.actions import Action
 from shoal.model.containers.project_files import sent_files
-from shoal.model.deployments import VALUE_LEDGERS
+from shoal.model.deployments import DATABASE_PASSWORDS, VALUE_LEDGERS
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.specs import ConfigSpec, SecretSpec, ServiceSpec
-from shoal.model.stacks.effects import Effect, Evidence, Level, ValueLedger, ValueOrigins
+from shoal.model.stacks.effects import DatabasePasswords, Effect, Evidence, Level, ValueLedger, ValueOrigins
 from shoal.store.view import View
 
 
@@ -64,6 +66,7 @@ def effects_of_deployment(
     )
     return [
         *with_unwritten(before, compare(live, wanted, known)),
+        *left_password_effects(live, wanted, _passwords_of_data(before, known.written)),
         *unsavable_effects(before, after, live, wanted),
         *_effects_on_rollback(before, stack, live, wanted),
     ]
@@ -155,6 +158,32 @@ def plan_ledger_after_writes(view: View, stack: str, origins: ValueOrigins, auth
         # the stack was removed during the deployment
         return []
     return _plan_storing(view, stack, as_deployed(ledger, _stack_release(view, stack), origins, author))
+
+
+def plan_password_records(view: View, services: Iterable[Service]) -> list[Action]:
+    """Note the passwords of these services' databases for the time after their removal. Forget those of no data."""
+    servers = [service for service in services if is_database_server(service.spec)]
+    if not servers:
+        return []
+    release, stored, written = _release(view, servers), DATABASE_PASSWORDS.all(view), written_sources(view)
+    noted = {
+        source: passwords
+        for service in servers
+        if (passwords := passwords_of(release, service.spec, service.id)).digests
+        for source in written_mounts(service.spec, "", 1)
+    }
+    gone = (source for source in stored.keys() - noted.keys() - written if not view.services_mounting(source))
+    return [
+        *(DATABASE_PASSWORDS.put(view, source, each) for source, each in noted.items() if stored.get(source) != each),
+        *(DATABASE_PASSWORDS.remove(view, source) for source in sorted(gone)),
+    ]
+
+
+def _passwords_of_data(view: View, written: Collection[str]) -> dict[str, DatabasePasswords]:
+    """A node may report the stamp of a volume for a while after its removal."""
+    stored = DATABASE_PASSWORDS.all(view).items()
+    present = (pair for pair in stored if any(may_have(node, pair[0]) for node in view.nodes()))
+    return {source: passwords for source, passwords in present if source in written}
 
 
 def _ledger(view: View, stack: str) -> ValueLedger:

@@ -12,6 +12,7 @@ from typing import TypeVar
 import structlog
 
 from shoal.core.data.backups.checks import check_swarm_backups
+from shoal.core.data.backups.recipe_keys import check_worker
 from shoal.core.data.volumes.only_copies import loss_by_removal
 from shoal.core.data.volumes.relative_folders import plan_folder_record
 from shoal.core.data.volumes.shared.default_protection import with_default_protection
@@ -30,6 +31,7 @@ from shoal.core.validation.swarm import prepare_cluster
 from shoal.errors import InvalidArgument, OutOfSequence
 from shoal.lib.clock import Clock
 from shoal.lib.ids import Ids
+from shoal.manager.control.effects import plan_password_records
 from shoal.manager.control.networks import NetworkControl
 from shoal.manager.control.notify_checks import check_notify_labels
 from shoal.manager.control.payloads import PayloadControl
@@ -287,7 +289,8 @@ class Control:
 
         def plan(view: View) -> Planned[Service]:
             service = find_service(view, reference)
-            return Planned([Remove(kind="service", id=service.id, must_exist=True)], service)
+            removal = Remove(kind="service", id=service.id, must_exist=True)
+            return Planned([removal, *plan_password_records(view, [service])], service)
 
         service = await self._store.update(plan, actor)
         _log.info("service removed", service_id=service.id, name=service.spec.name, actor=actor)
@@ -316,6 +319,7 @@ class Control:
             if not previous < version <= latest:
                 raise OutOfSequence
             changed = replace(node, spec=prepared, previous_spec_version=latest)
+            check_worker(view, changed)
             return Planned([Replace(object=changed, expected_version=latest)], node.id)
 
         node_id = await self._store.update_with_retries(plan, actor)

@@ -22,7 +22,12 @@ from shoal.errors import Conflict, InvalidArgument
 from shoal.lib.ids import Ids
 from shoal.manager.control.dry_run.forecast import ServiceForecast, forecast_of
 from shoal.manager.control.dry_run.stage import Stage, StagedEntry
-from shoal.manager.control.effects import effects_of_deployment, plan_ledger_after_writes, plan_ledger_before_writes
+from shoal.manager.control.effects import (
+    effects_of_deployment,
+    plan_ledger_after_writes,
+    plan_ledger_before_writes,
+    plan_password_records,
+)
 from shoal.manager.control.service_plans import ended_protections
 from shoal.manager.control.spec_warnings import spec_warnings
 from shoal.manager.deployments.recording import draft_of, finished_record, is_worth_recording
@@ -170,6 +175,7 @@ class _StagedRelease:
             entry.write(plan_guards(entry.view, self._writes.unchanged, self._now_ns))
         entry.write(plan_ledger_before_writes(before, stack, self._ids.new_hex()))
         entry.write(plan_ledger_after_writes(entry.view, stack, release.provenance.values, record.author))
+        entry.write(plan_password_records(entry.view, history.services_of(entry.view, stack)))
         # the record takes the place of the draft, which the store has never had
         entry.apply(history.plan_storing(entry.view, record))
         entry.write(unused_project_files(entry.view, stack))

@@ -14,6 +14,7 @@ import structlog
 from shoal.ca.root import Subject
 from shoal.ca.tokens import parse_join_token
 from shoal.core.cluster.given_ids import check_expected
+from shoal.core.data.backups.recipe_keys import check_worker
 from shoal.core.validation.node import parse_availability
 from shoal.errors import Forbidden, InvalidArgument, NotLeader, Unavailable
 from shoal.lib.ids import Ids
@@ -68,6 +69,7 @@ class CertificateAuthority:
         node = Node(
             id=node_id, spec=NodeSpec(role=role, availability=availability), number=number, previous_spec_version=0
         )
+        check_worker(self._store.view, node)
 
         def plan(view: View) -> Sequence[Action]:
             self._check_given_id(call, view)

@@ -184,6 +184,13 @@ class KnownValue(Struct):
     is_from_local_file: bool = False
 
 
+class DatabasePasswords(Struct):
+    """The keyed digests of the passwords that the last server of a volume had, by their variables."""
+
+    digest_key: str
+    digests: dict[str, str]
+
+
 class ValueLedger(Struct):
     """The keyed digests of the values that a stack has had, by their keys, oldest first."""
 

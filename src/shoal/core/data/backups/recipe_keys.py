@@ -7,7 +7,7 @@ Backups can give a worker a derived one instead, but an archive that exists can'
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from shoal.core.data.backups.subjects import SecretsView, find_repository
 from shoal.core.services.constraint import may_run_on
@@ -17,7 +17,7 @@ from shoal.core.tasks.payload_files import RECIPE_ARCHIVE
 from shoal.errors import InvalidArgument
 from shoal.language.stack_labels import RECIPE_LABEL, RECIPE_MEMBER
 from shoal.model.findings import causes
-from shoal.model.objects import node_name
+from shoal.model.objects import Node, node_name
 from shoal.model.specs import ServiceSpec
 from shoal.model.states import Role
 from shoal.model.status.finding import Finding
@@ -38,6 +38,20 @@ def check_swarm_key(view: SecretsView, labels: Mapping[str, str]) -> None:
             _refuse_exposure(view, service.spec, labels)
 
 
+def check_worker(view: SecretsView, node: Node) -> None:
+    """`node`: as it is about to be. A manager may be demoted: it has had the whole state. Raises InvalidArgument."""
+    labels, stored = _swarm_labels(view), view.node(node.id)
+    if node.spec.role == Role.MANAGER or (stored is not None and stored.spec.role == Role.MANAGER):
+        return
+    for spec in (service.spec for service in view.services()):
+        if _exposed_among(view, spec, labels, [node]) and not _exposed_worker(view, spec, labels):
+            raise InvalidArgument(
+                f"service {spec.name} could then run on this worker, and the password of its archive would open the "
+                f"swarm's saved state with all its secrets: make the node a manager, or first change the service: "
+                f"{as_prose(causes.EXPOSED_STATE_KEY.steps)}"
+            )
+
+
 def exposed_key_findings(view: SecretsView) -> Iterator[Finding]:
     for service in (each for each in view.services() if RECIPE_LABEL in each.spec.labels):
         if worker := _exposed_worker(view, service.spec, _swarm_labels(view)):
@@ -53,6 +67,10 @@ def _refuse_exposure(view: SecretsView, spec: ServiceSpec, labels: Mapping[str, 
 
 
 def _exposed_worker(view: SecretsView, spec: ServiceSpec, swarm_labels: Mapping[str, str]) -> str:
+    return _exposed_among(view, spec, swarm_labels, view.nodes())
+
+
+def _exposed_among(view: SecretsView, spec: ServiceSpec, swarm_labels: Mapping[str, str], nodes: Iterable[Node]) -> str:
     """Return the name of a worker that could get the password of the state through a service, or nothing."""
     if spec.labels.get(RECIPE_LABEL) != RECIPE_MEMBER or not SWARM_REPOSITORY.is_set(swarm_labels):
         return ""
@@ -60,7 +78,7 @@ def _exposed_worker(view: SecretsView, spec: ServiceSpec, swarm_labels: Mapping[
     of_recipe = {password for each in archives for password in _passwords_of(view, each.secret_name)}
     if of_recipe.isdisjoint(_passwords_of(view, SWARM_REPOSITORY.text(swarm_labels))):
         return ""
-    workers = (node for node in view.nodes() if node.spec.role != Role.MANAGER and may_run_on(spec, node))
+    workers = (node for node in nodes if node.spec.role != Role.MANAGER and may_run_on(spec, node))
     return min((node_name(node, node.id) for node in workers), default="")
 
 
