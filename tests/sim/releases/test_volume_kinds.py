@@ -9,6 +9,7 @@ import pytest
 
 from shoal.client.connection import Client
 from shoal.core.data.volumes.kinds import decide_volume_kind
+from shoal.model.deployments import DATABASE_PASSWORDS
 from shoal.model.volumes.kinds import Sighting
 from tests.seeds import further_seeds
 from tests.sim.cluster.engine import slot_of
@@ -466,10 +467,18 @@ def test_a_password_that_was_changed_by_hand_counts_after_a_removal(swarm):
     deploy(swarm, db=with_password("second-value"))
 
 
-def test_a_password_goes_with_its_volume(swarm):
+@pytest.mark.parametrize("is_with_stack", [True, False])
+def test_a_password_goes_with_its_volume(swarm, is_with_stack):
     deploy(swarm, db=with_password("first-value"))
     show(swarm, SERVER_FILES)
-    swarm.shoal("stack rm --volumes --force shop")
+    (home,) = swarm.places("shop_db")
+    if is_with_stack:
+        swarm.shoal("stack rm --volumes --force shop")
+        assert not DATABASE_PASSWORDS.all(swarm.store.view)
+    else:
+        swarm.shoal("stack rm --wait shop")
+        swarm.shoal(f"volume rm --node {home.name} shop_data")
+        swarm.pass_seconds(1)
     deploy(swarm, db=with_password("second-value"))
 
 

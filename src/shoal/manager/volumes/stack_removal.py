@@ -17,6 +17,7 @@ from shoal.manager.volumes.nodes import request_of_node
 from shoal.manager.volumes.removal import reachable_nodes, remove_copies
 from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import SAVED_DATA
+from shoal.model.deployments import DATABASE_PASSWORDS
 from shoal.model.volumes import calls
 from shoal.store.store import Planned
 from shoal.store.view import View
@@ -55,7 +56,9 @@ async def remove_volumes(work: DataWork, stack: str, volumes: Collection[StackVo
             catalog.release(*catalog.firm_bindings_on(each.name, each.node_id))
         # nor count on its backups
         saved = [SAVED_DATA.remove(view, name) for name in names if SAVED_DATA.get(view, name) is not None]
-        return Planned([*catalog.plan(), *saved], None)
+        # nor be held to its passwords, even before the nodes have reported the removal
+        known = [DATABASE_PASSWORDS.remove(view, name) for name in names if DATABASE_PASSWORDS.get(view, name)]
+        return Planned([*catalog.plan(), *saved, *known], None)
 
     try:
         await work.store.update_with_retries(forget)
