@@ -33,7 +33,7 @@ MAX_PROXY_HOPS = 4
 # A task that refuses connections is tried twice a second, for as long as it takes the swarm to notice a crash.
 RETRIES = 20
 # A busier gateway writes lines about this many of its quick answers. The others would be missed, since they are rare.
-SAMPLES_PER_SECOND = 200
+SAMPLES_PER_SECOND = 100
 ALWAYS_SAMPLED_MILLISECONDS = 100
 
 # one script, in which each part uses the functions of those before it
@@ -184,12 +184,12 @@ if {{ var(txn.flags) -m sub H }}
   http-response set-var(txn.weight) fe_req_rate,div({samples_per_second}),add(1) \
 unless {{ status ge 500 }} || {{ var(txn.took) -m int ge {always_sampled_milliseconds} }} || is_logged
   http-response set-log-level silent if {{ rand,mod(txn.weight) gt 0 }}
-  http-response set-var(txn.is_stream) int(1) if {{ res.fhdr(content-type) -i -m beg text/event-stream }}
   # these statuses describe the request, such as a scanner's
   http-response track-sc2 var(txn.backend) table {odd_table} if {{ status 501 505 }}
   http-response sc-inc-gpc(0,2) if {{ status 501 505 }}
   # an event stream is counted instead of timed, since HAProxy 2 tracks only three things for a request
-  http-response set-var-fmt(txn.stream) %b/%s if {{ res.hdr(content-type) -i -m beg text/event-stream }}
+  http-response set-var(txn.is_stream) int(1) if {{ res.fhdr(content-type) -i -m beg text/event-stream }}
+  http-response set-var-fmt(txn.stream) %b/%s if {{ var(txn.is_stream) -m found }}
   http-response track-sc1 var(txn.stream) table {streams_table} if {{ var(txn.stream) -m found }}
   # a busy gateway times only a sample of its responses
   http-response allow if {{ rand(32) gt 0 }} {{ fe_req_rate ge 100 }}

@@ -33,6 +33,8 @@ MAX_ACCESS_LOG_BYTES = 50 << 20
 MAX_TROUBLE_LOG_BYTES = 10 << 20
 MAX_SAMPLES_BYTES = 4 << 20
 PIPE_BYTES = 1 << 20
+# Waking up costs more than a line does, so lines about requests are left to gather in the pipe.
+GATHERING_SECONDS = 0.025
 # a process that ends sooner than this is likely to do so again
 SHORT_LIFE_SECONDS = 1.0
 # Our large buffers overflow the thread's own cache of memory. Without the shared one, each request would free them.
@@ -74,6 +76,8 @@ def dispatch_output(output: int, access_log: str) -> None:
             append(f"{directory}/{name}", kept, MAX_TROUBLE_LOG_BYTES)
         others = [line for line in lines if line.startswith(b"[") and not any(each in line for each in _ROUTINE)]
         append(f"../{LOG_FILE}", others, MAX_LOG_BYTES)
+        if samples and len(chunk) < PIPE_BYTES // 16:
+            time.sleep(GATHERING_SECONDS)
     daemon.close()
 
 
