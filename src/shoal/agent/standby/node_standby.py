@@ -159,7 +159,7 @@ class NodeStandby:
 
     async def _answer(self, end: NodeEnd, receive: Receive, call: pool_calls.PoolCall) -> calls.DataResponse | None:
         match call:
-            case pool_calls.CheckPool(leaving=groups) if groups:
+            case pool_calls.CheckPool(leaving=groups) if groups is not None:
                 await in_own_thread(self._check_room_to_leave, groups)
             case pool_calls.CheckPool():
                 await in_own_thread(self._file.check_can_exist)
@@ -197,10 +197,13 @@ class NodeStandby:
 
     def _check_room_to_leave(self, groups: Sequence[Sequence[str]]) -> None:
         """One group leaves at a time, and the pool then gives its space back."""
+        if not groups and not self._places.is_mounted:
+            return
         self._require_pool()
         usage, entries = measure_pool(self._places), self._pooling.entries()
         room_bytes = room_to_leave_bytes(self._file.space(), usage.snapshot_bytes + usage.copy_bytes)
-        for group in groups:
+        unknown = [(source,) for source in entries if not any(source in group for group in groups)]
+        for group in (*groups, *unknown):
             size_bytes = size_of_trees(self._places.mount / entries[source] for source in group if source in entries)
             if size_bytes + SPARE_BYTES > room_bytes:
                 raise Conflict(

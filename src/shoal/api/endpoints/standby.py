@@ -64,7 +64,7 @@ async def plan_switch(request: web.Request) -> web.Response:
     checks = {node.id: CheckPool() for node in view.nodes() if node.status.state == NodeState.READY}
     if is_leaving:
         groups = {node_id: tuple(tuple(move.stacks) for move in moves[node_id]) for node_id in checks}
-        checks = {node_id: CheckPool(leaving=leaving) for node_id, leaving in groups.items() if leaving}
+        checks = {node_id: CheckPool(leaving=leaving) for node_id, leaving in groups.items()}
     await gather(*(request_of_node(work, node_id, check) for node_id, check in checks.items()))
     restarts = [list(move.services) for of_node in moves.values() for move in of_node if move.services]
     return json_response({"Restarts": restarts})

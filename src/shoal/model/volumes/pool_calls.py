@@ -36,10 +36,11 @@ class PromiseAge(Struct, tag="promise-age"):
 class CheckPool(Struct, Call[Done], tag="check-pool"):
     """Checks that the node has a pool, or could make one.
 
-    `leaving`: groups of volumes and folders. If there are any, it checks that each has room to leave the pool.
+    `leaving`: groups of volumes and folders. If given, it checks that each has room to leave the pool, and so has all
+    data that the leader doesn't know of yet.
     """
 
-    leaving: tuple[tuple[str, ...], ...] = ()
+    leaving: tuple[tuple[str, ...], ...] | None = None
 
 
 class ReadPool(Struct, Call[PoolFound], tag="read-pool"):
