@@ -222,7 +222,7 @@ def test_the_flags_leave_the_swarm_as_their_output_says() -> None:
 
         def update(*flags: str) -> tuple[bool, bool]:
             said = lab.node("m1").shoal("swarm", "update", *flags).stdout
-            return get(lab.node("m1"), "/shoal/standby")["IsOn"], "is then failed over" in said
+            return get(lab.node("m1"), "/shoal/standby")["IsOn"], "can then be failed over" in said
 
         assert update("--standby=false") == (False, False)
         assert update("--standby-failover", "60s") == (True, True)
