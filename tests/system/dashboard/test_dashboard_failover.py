@@ -33,6 +33,6 @@ def test_a_dead_host_is_failed_over() -> None:
             page.find("[data-action=failover]")
             assert "would lose all writes to data after" in page.ask("failover")
             page.confirm()
-            page.find("[data-operation=succeeded]", f"restore on {standby}")
+            page.find("[data-operation=succeeded]", f"failover from {home.name} to {standby}")
             assert page.errors() == []
         assert m1.shoal("exec", "db", "cat", "/data/rows").stdout == "an order\n"

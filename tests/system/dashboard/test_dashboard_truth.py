@@ -161,58 +161,7 @@ def test_a_slow_drain_and_one_that_stops_a_database(lab: Lab, page: Page) -> Non
         lab.node("m1").docker("node", "update", "--availability=active", name)
 
 
-def test_a_move_to_a_host_that_loses_power(lab: Lab, page: Page) -> None:
-    home, other = database(lab, "moved", *SLOW_TO_STOP)
-    page.open("volume/moved")
-    (lab.node(home).data_root / "volumes/moved/_data/more").write_bytes(b"x" * 5_000_000)
-    page.find(".copies", "5.0 MB")
-    assert page.texts("[data-action=move] option") == [other], "the manager would be refused"
-    assert "(5.0" in page.ask("move")
-    page.confirm()
-    page.find("[data-operation=running]", "Cancel the move")
-    lab.node(other).kill()
-    kill_task(lab, home, "moved")
-    page.find("[data-operation=failed]")
-    page.find("[data-alert=move]", f"volume moved was not moved to {other}")
-    assert "was not moved" in lab.node("m1").shoal("status", check=False).stdout
-    page.click("[data-alert=move] [data-action=accept] button")
-    page.wait(lambda: not page.all(".alert[data-alert=move]"), "the alarm is accepted")
-    lab.node(other).start()
-    page.open("overview")
-    page.find(".node.ready", other)
-
-
-def test_a_restore_that_fails_and_the_snapshots_of_a_removed_service(lab: Lab, page: Page, tmp_path: Path) -> None:
-    backed_up_database(lab, "broken", tmp_path)
-    lab.node("m1").shoal("service", "rm", "broken")
-    page.open("volume/broken")
-    page.click("[data-alert=backup-ended] [data-action=accept] button")
-    page.succeeded("shoal finding accept backup-ended")
-    assert "not backed up" not in page.find("main").text
-    shutil.rmtree(tmp_path / "data")
-    page.ask("restore")
-    page.click("dialog .primary")
-    page.find(".outcome.started", "Started")
-    page.find("[data-operation=failed]", "restore on")
-    page.find("[data-alert=move]", "volume broken was not restored")
-
-
-def test_a_volume_whose_host_is_down_is_restored_on_another(lab: Lab, page: Page, tmp_path: Path) -> None:
-    home, other = backed_up_database(lab, "lost", tmp_path)
-    page.open("volume/lost")
-    page.find("[data-action=back-up]")
-    lab.node(home).kill()
-    page.wait(lambda: page.texts("[data-action=restore] option") == [other], "only the other worker is offered")
-    assert not page.all("[data-action=back-up], [data-action=move]")
-    assert f"Would give lost on {other}" in page.ask("restore")
-    page.confirm()
-    page.find("[data-operation=succeeded]", f"restore on {other}")
-    assert len((lab.node(other).data_root / "volumes/lost/_data/rows").read_text().splitlines()) >= 1
-    lab.node(home).start()
-    page.open("overview")
-    page.find(".node.ready", home)
-
-
+# before any host loses power: for a minute after that, failed tasks aren't blamed on their revision
 def test_what_is_live_and_how_it_is_doing(lab: Lab, page: Page, tmp_path: Path) -> None:
     def deploy(command: str, check: bool = True) -> None:
         (tmp_path / "compose.yaml").write_text(SITE.format(command=command))
@@ -263,3 +212,56 @@ def test_what_is_live_and_how_it_is_doing(lab: Lab, page: Page, tmp_path: Path) 
     page.confirm()
     shows(".badge", "removed by hand: site_web")
     page.find(".heading .badge.warn", "incomplete")
+    m1.shoal("stack", "rm", "--accept-losses", "site")
+
+
+def test_a_move_to_a_host_that_loses_power(lab: Lab, page: Page) -> None:
+    home, other = database(lab, "moved", *SLOW_TO_STOP)
+    page.open("volume/moved")
+    (lab.node(home).data_root / "volumes/moved/_data/more").write_bytes(b"x" * 5_000_000)
+    page.find(".copies", "5.0 MB")
+    assert page.texts("[data-action=move] option") == [other], "the manager would be refused"
+    assert "(5.0" in page.ask("move")
+    page.confirm()
+    page.find("[data-operation=running]", "Cancel the move")
+    lab.node(other).kill()
+    kill_task(lab, home, "moved")
+    page.find("[data-operation=failed]")
+    page.find("[data-alert=move]", f"volume moved was not moved to {other}")
+    assert "was not moved" in lab.node("m1").shoal("status", check=False).stdout
+    page.click("[data-alert=move] [data-action=accept] button")
+    page.wait(lambda: not page.all(".alert[data-alert=move]"), "the alarm is accepted")
+    lab.node(other).start()
+    page.open("overview")
+    page.find(".node.ready", other)
+
+
+def test_a_restore_that_fails_and_the_snapshots_of_a_removed_service(lab: Lab, page: Page, tmp_path: Path) -> None:
+    backed_up_database(lab, "broken", tmp_path)
+    lab.node("m1").shoal("service", "rm", "broken")
+    page.open("volume/broken")
+    page.click("[data-alert=backup-ended] [data-action=accept] button")
+    page.succeeded("shoal finding accept backup-ended")
+    assert "not backed up" not in page.find("main").text
+    shutil.rmtree(tmp_path / "data")
+    page.ask("restore")
+    page.click("dialog .primary")
+    page.find(".outcome.started", "Started")
+    page.find("[data-operation=failed]", "restore on")
+    page.find("[data-alert=move]", "volume broken was not restored")
+
+
+def test_a_volume_whose_host_is_down_is_restored_on_another(lab: Lab, page: Page, tmp_path: Path) -> None:
+    home, other = backed_up_database(lab, "lost", tmp_path)
+    page.open("volume/lost")
+    page.find("[data-action=back-up]")
+    lab.node(home).kill()
+    page.wait(lambda: page.texts("[data-action=restore] option") == [other], "only the other worker is offered")
+    assert not page.all("[data-action=back-up], [data-action=move]")
+    assert f"Would give lost on {other}" in page.ask("restore")
+    page.confirm()
+    page.find("[data-operation=succeeded]", f"restore on {other}")
+    assert len((lab.node(other).data_root / "volumes/lost/_data/rows").read_text().splitlines()) >= 1
+    lab.node(home).start()
+    page.open("overview")
+    page.find(".node.ready", home)
