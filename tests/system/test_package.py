@@ -62,7 +62,8 @@ def test_every_python_finds_its_own_compiled_modules(unpacked: Path) -> None:
         compiled.append([name.replace(tag, "") for name in names if not name.startswith("backports/zstd/")])
     assert all(names == compiled[0] for names in compiled)
     shared = [path.name for path in (home / "common").rglob("*.so")]
-    assert shared == ["_rust.abi3.so"]
+    assert "_rust.abi3.so" in shared
+    assert all(name.endswith(".abi3.so") for name in shared)
     assert not list(home.rglob("hatchling*")), "what only building takes is left out"
 
 

@@ -57,5 +57,5 @@ def test_they_pass(tmp_path):
     environment["PATH"] = path_without("buildkitd", tmp_path)
     if (replies := find_replies()) is not None:
         environment["SHOAL_VECTORS"] = str(replies.parent)
-    command = [sys.executable, "-m", "pytest", "-o", "pythonpath=. imported", "-m", "not long", *changed]
+    command = [sys.executable, "-m", "pytest", "-o", "pythonpath=. imported", "-m", "not search", *changed]
     assert subprocess.run(command, cwd=tmp_path, env=environment, check=False).returncode == 0

@@ -58,8 +58,8 @@ class Shop:
         # the one that stays up
         self.manager = next(node for node in self.lab.nodes if node.role == "manager" and node.name != self.home.name)
 
-    def deploy(self, check: bool = True) -> subprocess.CompletedProcess[str]:
-        words = ("stack", "deploy", "-c", str(self.file), "--wait", "--timeout", f"{SETTLE_SECONDS}s", "shop")
+    def deploy(self, *flags: str, check: bool = True) -> subprocess.CompletedProcess[str]:
+        words = ("stack", "deploy", "-c", str(self.file), "--wait", "--timeout", f"{SETTLE_SECONDS}s", *flags, "shop")
         # from another host, the files would be another sender's, and a script may not replace those outside git
         return self.lab.node("m1").shoal(*words, check=check, timeout=2 * SETTLE_SECONDS)
 
@@ -136,7 +136,8 @@ class Shop:
 
     def rotate_secret(self) -> None:
         (self.directory / "db_password").write_text(f"{SECOND_PASSWORD}\n")
-        self.deploy()
+        # Shoal can't know that the example's own script changes the password in the database
+        self.deploy("--accept-losses")
         assert self.psql(SECOND_PASSWORD, "SELECT 1").returncode == 0
         assert "password authentication failed" in self.psql(FIRST_PASSWORD, "SELECT 1").stderr
 

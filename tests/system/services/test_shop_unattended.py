@@ -37,7 +37,7 @@ def test_deployments_keep_the_replicas_and_only_the_failed_one_is_told(tmp_path:
         with witnesses.watching():
             wait_for(lambda: len(shop.tasks("app")) == 4, "it grows", 90)
             revisions = len(get(manager, "/shoal/services/shop_app/history"))
-            assert shop.deploy().stderr.startswith("Risks:\nunprotected "), "no warning and no alert"
+            assert shop.deploy().stderr == "", "no warning, no alert, and no risk that was told before"
             assert len(get(manager, "/shoal/services/shop_app/history")) == revisions
             for release in (shop.release_crash, shop.release_code):
                 release()
