@@ -165,7 +165,7 @@ def test_a_reboot_stops_at_a_host_that_stays_away_and_continues_later(hosts: Hos
 
 def test_moving_to_a_bigger_disk(hosts: Hosts) -> None:
     host = hosts["b"]
-    host.run(f"truncate -s 4G {host.root}/disk")
+    host.run(f"truncate -s 200G {host.root}/disk")
 
     def run(script: str) -> str:
         if script.startswith("mount "):
@@ -175,6 +175,8 @@ def test_moving_to_a_bigger_disk(hosts: Hosts) -> None:
         return host.run(f"{script}\nwhile [ -e /run/stopping ]; do sleep 0.5; done")
 
     here = {"/var/lib/shoal": host.root / "data", "/dev/sdb": host.root / "disk", "/etc/fstab": "/run/fstab"}
+    # the pool has a third of this machine's free space, which needn't be written out
+    here["cp -a "] = "cp -a --sparse=always "
     follow("move-to-a-bigger-disk.md", run, here)
     wait_for_rows(hosts["a"])
 

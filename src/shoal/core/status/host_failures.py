@@ -162,9 +162,9 @@ def _reason_to_stop(
         as_mounted = replace(companion, spec=mounted_spec(view, companion.spec))
         if homes.waits(as_mounted, task.slot) and not FAILOVER.of(companion.spec.labels):
             if any(is_part_of(name, copied) for name in mounted_data(as_mounted.spec, companion.id, task.slot)):
-                return (
-                    "it waits for a majority, and then for a failover" if ends_majority else "it waits for a failover"
-                )
+                if ends_majority:
+                    return "it waits for a majority, and then for a failover"
+                return "it waits for its host or a failover"
             if group or has_one_slot(spec):
                 return "it waits for its data"
             return f"its replica {task.slot} waits for its data"
