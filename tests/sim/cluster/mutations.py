@@ -57,9 +57,9 @@ MUTATIONS = {
     "replacements_that_do_not_wait": Mutation("slot-runs-once", "core.orchestrate.restart:stop_deadline", "return"),
     "a_minute_of_grace": Mutation(
         "grace-is-honoured",
-        "agent.runner:TaskRunner._stop",
-        "engine.stop(container.id, 60)",
-        "engine.stop(container.id)",
+        "agent.task_stop:stop_container",
+        "engine.stop(container.id, 60,",
+        "engine.stop(container.id,",
     ),
     "lost_tasks_that_are_stopped_at_once": Mutation(
         "returning-node-keeps-tasks", "core.orchestrate.slots:is_stranded", "return False"
@@ -86,8 +86,8 @@ MUTATIONS = {
     "routes_that_keep_stopping_tasks": Mutation(
         "gateways-let-go-first",
         "core.dispatch.routes:_serving",
-        "task.status.state == TaskState.RUNNING",
-        "is_serving(task)",
+        "(task for task in view.tasks_of_service(service.id) if task.status.state == TaskState.RUNNING)",
+        "serving_tasks(traffic_of(view, service.id))",
     ),
     "lists_with_lost_tasks": Mutation("lists-are-right", "core.tasks.reachability:as_reachable", "return task"),
     "lost_tasks_without_stand_ins": Mutation(
