@@ -36,7 +36,7 @@ def check_file_versions(view: SwarmView, spec: ServiceSpec) -> None:
 def _version_obstacle(view: SwarmView, spec: ServiceSpec) -> str:
     if not is_database_server(spec) or not is_replicated(spec) or not replicas_of(spec):
         return ""
-    image, stored = container_of(spec).image, view.service_named(spec.name)
+    image, stored = _image_name_of(spec), view.service_named(spec.name)
     if stored is not None and _last_running_image(view, stored) == image:
         # whatever it does with those files, it has done already
         return ""
@@ -47,7 +47,7 @@ def _version_obstacle(view: SwarmView, spec: ServiceSpec) -> str:
         versions = {each.server_version for each in _sightings(view, source) if _would_open(spec, mount, each)}
         if versions and all(cannot_open(image, version) for version in versions):
             return (
-                f"{image.partition('@')[0]} can't open the files of version {min(versions)} in {source_text(source)}: "
+                f"{image} can't open the files of version {min(versions)} in {source_text(source)}: "
                 f"keep that version, or upgrade by a dump, as in {UPGRADE_PAGE}"
             )
     return ""
@@ -56,7 +56,12 @@ def _version_obstacle(view: SwarmView, spec: ServiceSpec) -> str:
 def _last_running_image(view: SwarmView, service: Service) -> str:
     newest_first = sorted(view.revisions_of(service.id), key=lambda each: each.spec_version, reverse=True)
     specs = (service.spec, *(each.spec for each in newest_first))
-    return next((container_of(spec).image for spec in specs if replicas_of(spec)), "")
+    return next((_image_name_of(spec) for spec in specs if replicas_of(spec)), "")
+
+
+def _image_name_of(spec: ServiceSpec) -> str:
+    """Leave out the digest, since only the tag tells of the version."""
+    return container_of(spec).image.partition("@")[0]
 
 
 def _sightings(view: SwarmView, source: str) -> Iterator[Sighting]:
