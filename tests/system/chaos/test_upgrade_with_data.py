@@ -46,7 +46,7 @@ FILES = {
         "sent": {**BOX, "volumes": ["./site.conf:/etc/site.conf:ro"], "environment": ["EDITION"]},
         "job": {**BOX, "restart": "no", "deploy": {"replicas": 0, "labels": YEARLY}},
     },
-    "volumes": {"notes": {}, "own": {}},
+    "volumes": {"notes": {}, "own": {"name": "own-{{.Task.Slot}}"}},
 }
 
 
@@ -104,11 +104,11 @@ def fill(swarm: Swarm) -> None:
     prepare_shop(swarm.do)
     swarm.do(DEPLOY)
     swarm.do(f"shoal route authority >root.new && mv root.new {AUTHORITY}")
-    # with one to a node, the replicas get three volumes; the file then leaves them free to move
+    # each replica gets its volume on another node; the file then leaves them free to move
     swarm.do(f"echo '{json.dumps(FILES)}' >files.yaml; echo first >site.conf")
     swarm.do("echo 'services: {copies: {deploy: {placement: {max_replicas_per_node: 1}}}}' >spread.yaml")
     swarm.do(DEPLOY_FILES.replace("files.yaml", "files.yaml -c spread.yaml"))
-    swarm.do(f"EDITION=earlier {DEPLOY_FILES} && {DEPLOY_FILES}")
+    swarm.do(f"EDITION=earlier {DEPLOY_FILES} --accept-losses && {DEPLOY_FILES} --accept-losses")
     swarm.write("files_[fvc]", "$n")
     assert swarm.rows("files_copies") == ["m1", "m2", "m3"]
     swarm.await_orders()
