@@ -86,7 +86,8 @@ def test_each_row_of_the_table_is_still_a_difference(judge, row):
 
 
 def test_the_manual_has_the_same_table():
-    rows = re.findall(r"(?m)^\| (.*) \| (.*) \|$", MANUAL.read_text())[1:]
+    first_section = MANUAL.read_text().partition("\n## ")[0]
+    rows = re.findall(r"(?m)^\| (.*) \| (.*) \|$", first_section)[1:]
     assert rows == [(row.case, row.reason) for row in TABLE]
 
 
