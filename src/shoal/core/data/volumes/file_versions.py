@@ -36,7 +36,7 @@ def check_file_versions(view: SwarmView, spec: ServiceSpec) -> None:
 def _version_obstacle(view: SwarmView, spec: ServiceSpec) -> str:
     if not is_database_server(spec) or not is_replicated(spec) or not replicas_of(spec):
         return ""
-    image, stored = _image_name_of(spec), view.service_named(spec.name)
+    image, stored = _tagged_image_of(spec), view.service_named(spec.name)
     if stored is not None and _last_running_image(view, stored) == image:
         # whatever it does with those files, it has done already
         return ""
@@ -56,10 +56,10 @@ def _version_obstacle(view: SwarmView, spec: ServiceSpec) -> str:
 def _last_running_image(view: SwarmView, service: Service) -> str:
     newest_first = sorted(view.revisions_of(service.id), key=lambda each: each.spec_version, reverse=True)
     specs = (service.spec, *(each.spec for each in newest_first))
-    return next((_image_name_of(spec) for spec in specs if replicas_of(spec)), "")
+    return next((_tagged_image_of(spec) for spec in specs if replicas_of(spec)), "")
 
 
-def _image_name_of(spec: ServiceSpec) -> str:
+def _tagged_image_of(spec: ServiceSpec) -> str:
     """Leave out the digest, since only the tag tells of the version."""
     return container_of(spec).image.partition("@")[0]
 
