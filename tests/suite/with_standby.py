@@ -42,7 +42,6 @@ MODULES = (
 )
 _NO_LOCAL_COPY = "a backup reads a snapshot, so it neither pauses a service nor copies its files first"
 _COPY_GOES_FIRST = "while a standby copy is all that is left, a restore needs --snapshot, and status offers a failover"
-_ENTERS_POOL = "a service restarts once more when its data from Docker enters the pool"
 DIFFERING = {
     "test_backups.py::test_a_backup_that_fails_while_the_service_is_stopped_starts_it_again": _NO_LOCAL_COPY,
     "test_backups.py::test_a_pause_ends_without_the_daemon": _NO_LOCAL_COPY,
@@ -50,7 +49,6 @@ DIFFERING = {
     "test_all_data.py::test_folders_and_anonymous_volumes": _COPY_GOES_FIRST,
     "test_rehearsals.py::test_a_rehearsal_is_refused_if_it_would_fill_the_disk": "the pool gives its free space back",
     "test_hard_moves.py::test_a_drain_that_fails_leaves_the_task_running": "a drain to the standby node needs no room",
-    "test_migrate.py::test_slots_move_and_return_with_their_own_volumes_whichever_node_has_which": _ENTERS_POOL,
     "test_backups_of_volumes.py::test_a_new_volume_inherits_neither_backup_nor_proof": _COPY_GOES_FIRST,
     "test_backups_of_volumes.py::test_the_uploads_beside_a_dump_are_saved_and_come_back_with_it": _COPY_GOES_FIRST,
     "test_one_copy.py::test_a_node_whose_data_nobody_misses_is_removed_without_force[restored]": _COPY_GOES_FIRST,
