@@ -161,6 +161,7 @@ def test_slots_move_and_return_with_their_own_volumes_whichever_node_has_which(h
     migrate(hosts, "back", "members")
     assert starts("docker") == {"1": (first, 3), "2": (second, 3)}
     migrate(hosts, "switch", "-f", "members")
+    assert starts("shoal") == {"1": (first, 4), "2": (second, 4)}
     one.run(f"shoal volume move member-1 {second}; shoal volume move member-2 {first}")
     wait_for(lambda: starts("shoal") == {"1": (second, 5), "2": (first, 5)}, "they have changed places", 60)
     migrate(hosts, "back", "members")

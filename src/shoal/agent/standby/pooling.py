@@ -88,6 +88,7 @@ class Pooling:
         self._moving: set[str] = set()
         self._unfinished: set[Path] = set()
         self._admitting = asyncio.Lock()
+        self._handed_over: set[str] = set()
 
     def entries(self) -> dict[str, str]:
         """Return the entry of each volume and folder that is in the pool. Blocking."""
@@ -109,6 +110,10 @@ class Pooling:
             for source in sources:
                 # a stamp outlives its volume, and a new one of that name is another directory
                 is_used = source in stamps and stamps[source].damage != Damage.REPLACED
+                if source in self._handed_over:
+                    # it may have come back from Docker with its stamp
+                    self._handed_over.remove(source)
+                    is_used = False
                 if is_used or is_part_of(source, pooled) or self._running_users((source,)):
                     continue
                 try:
@@ -133,6 +138,7 @@ class Pooling:
                 await self._finish(relocations)
         with self._exclusively((name,)):
             yield
+        self._handed_over.add(name)
 
     async def move(self, end: NodeEnd, receive: Receive, call: pool_calls.MoveWithinNode) -> None:
         pooled = await in_own_thread(self.entries)
