@@ -29,6 +29,7 @@ from shoal.manager.images.copies import ImageCopies
 from shoal.manager.images.pruning import ImageNeeds
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
+from shoal.manager.loops.file_servers import file_servers
 from shoal.manager.loops.floating_address import FloatingAddress
 from shoal.manager.loops.network_keys import network_keys
 from shoal.manager.loops.one_offs import OneOffs
@@ -161,6 +162,7 @@ class Leader:
             loops.scheduler(store, store.clock),
             loops.home_recorder(store, store.clock),
             loops.reaper(store, store.clock),
+            file_servers(store),
             network_keys(store, store.clock),
             late_payloads(store, store.clock),
             cron(store, clock),

@@ -307,7 +307,7 @@ def test_a_plugin_that_mounts_a_file_server(swarm, reader, monkeypatch, filesyst
     mountinfo = f"1 0 0:1 / / rw - overlay overlay rw\n2 1 0:2 / /data rw - {filesystem} source rw\n"
     monkeypatch.setattr("shoal.agent.volumes.file_servers._mountinfo_of", lambda _pid: mountinfo)
     monkeypatch.setattr("shoal.agent.runner.served_plugin_volumes", with_plugin)
-    deploy(swarm, db=database())
+    deploy(swarm, db=database(labels={"shoal.stateful.failover": "60s"}))
     assert lease_of(swarm)
     assert any(each.cause == "late-writes" for each in swarm.findings()) == (filesystem == "nfs4")
     if filesystem == "nfs4":

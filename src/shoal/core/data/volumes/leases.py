@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from shoal.core.orchestrate.slots import age_key
-from shoal.core.settings.service import FAILOVER, waits_for_host
+from shoal.core.settings.service import FAILOVER, has_default_lease, waits_for_host
 from shoal.core.tasks.reachability import is_down
 from shoal.core.view import SwarmView
 from shoal.lib.units import SECOND_NS
@@ -55,7 +55,15 @@ def certain_end_ns(duration_ns: int) -> int:
 def ends_with_its_lease(view: SwarmView, task: Task) -> bool:
     """Whether a task on a node that is down may count as ended. Its service may have begun to wait for its host."""
     service = view.service(task.service_id)
-    return is_down(view.node(task.node_id)) and (service is None or not waits_for_host(service.spec.labels))
+    if not is_down(view.node(task.node_id)):
+        return False
+    if service is not None:
+        return not waits_for_host(service.spec.labels)
+    if not task.status.served_plugin_volumes or not has_default_lease(view.revision_of(task).spec.labels):
+        return True
+    # the wait has gone with the service, so it is up to the next one with that volume
+    heirs = [heir for name in task.status.served_plugin_volumes for heir in view.services_mounting(name)]
+    return bool(heirs) and not any(waits_for_host(heir.spec.labels) for heir in heirs)
 
 
 def expiry(view: SwarmView, task: Task, now_ns: int) -> PatchTask:

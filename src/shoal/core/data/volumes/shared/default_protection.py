@@ -4,7 +4,7 @@ A new service that alone writes to a volume on shared storage is protected, whic
 mentions the label that does it, so a second label marks it as a default.
 
 On a plugin's volume, the service gets a lease. A later spec with neither label keeps both. A spec with only the mark
-has had its lease removed on purpose.
+has had its lease removed on purpose. The lease becomes a wait if a task shows that the plugin mounts a file server.
 
 On a file server, a lease isn't enough (`file_servers.py`), so the service waits for its host. That mark stays, and the
 service waits whenever its spec says nothing else. So an owner who ends one wait doesn't give up the later ones.
@@ -16,6 +16,7 @@ from collections.abc import Collection, Sequence
 
 from shoal.core.data.volumes.named_storage import drivers_of_shared, mounted_spec, reaches
 from shoal.core.data.volumes.shared.file_servers import on_file_servers
+from shoal.core.orchestrate.phase import rollout_of, with_rollout
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import has_named_volumes, keeps_data, planned_slots, runs_once, sources_of
 from shoal.core.services.defaults import is_replicated
@@ -42,6 +43,7 @@ from shoal.core.settings.service import (
     waits_for_host,
 )
 from shoal.core.view import SwarmView
+from shoal.model.actions import Action, Replace
 from shoal.model.base import Spec, replace
 from shoal.model.containers.spec import Mount
 from shoal.model.objects import Node, Service
@@ -117,7 +119,7 @@ def with_kept_protection(view: SwarmView, service: Service, spec: ServiceSpec) -
     stored, spec = service.spec, _with_kept_lease(view, service.spec, spec)
     ends_lease = has_default_lease(stored.labels) and not FAILOVER.of(spec.labels)
     if ends_lease and on_file_servers(view, spec):
-        return with_wait_for_lease(spec)
+        return _with_wait_for_lease(spec)
     if not _keeps_wait(view, stored, spec):
         return spec
     if DEFAULT_WAIT_LABEL not in stored.labels and waits_for_host(spec.labels):
@@ -126,7 +128,20 @@ def with_kept_protection(view: SwarmView, service: Service, spec: ServiceSpec) -
     return replace(spec, labels=kept | spec.labels)
 
 
-def with_wait_for_lease(spec: ServiceSpec) -> ServiceSpec:
+def plan_wait_for_lease(view: SwarmView, service: Service) -> list[Action]:
+    """Let a service with a default lease on a file server wait for its host instead.
+
+    That is no new release: its task keeps running, an update stays as far as it is, and so does a rollback's target.
+    """
+    spec = service.spec
+    if not has_default_lease(spec.labels) or STATEFUL.is_set(spec.labels) or not on_file_servers(view, spec):
+        return []
+    unused_version = max(revision.spec_version for revision in view.revisions_of(service.id)) + 1
+    changed = replace(service, spec=_with_wait_for_lease(spec), spec_version=unused_version)
+    return [Replace(object=with_rollout(changed, rollout_of(service)), expected_version=service.meta.version)]
+
+
+def _with_wait_for_lease(spec: ServiceSpec) -> ServiceSpec:
     """Return a spec that waits for its host instead of having a default lease."""
     return replace(spec, labels=_WAIT | _without_lease(spec))
 
@@ -206,7 +221,7 @@ def _lease_notice(service_name: str, volume: str) -> str:
     return (
         f"Service {service_name} gets a lease of {DURATION}: if its host is cut off, its task is killed before another "
         f"one gets volume {volume}. The price: its task stops while the managers have no majority for that long. "
-        f"The plugin must take the volume away from the old host. If it can't, or if it mounts a file server, wait for "
+        f"The plugin must take the volume away from the old host. If it can't, wait for "
         f'that host instead: add {STATEFUL}: "true" to deploy.labels.'
     )
 

@@ -63,8 +63,7 @@ def late_write_findings(view: SwarmView, service: Service) -> Iterator[Finding]:
     if not FAILOVER.of(spec.labels) or STATEFUL.of(spec.labels) is False:
         return
     exclusive = exclusive_shared_volumes(mounted_spec(view, spec))
-    served = {name for task in view.tasks_of_service(service.id) for name in task.status.served_plugin_volumes}
-    sources = [*on_file_servers(view, spec, exclusive), *sorted(served.intersection(exclusive))]
+    sources = on_file_servers(view, spec, exclusive)
     if has_shared_folders(spec.labels):
         # Shoal can't see what is behind such a folder, but no plugin takes it away from a lost host
         sources += [source for source, mount in exclusive_mounts(spec, service.id, 1).items() if mount.type != "volume"]
