@@ -71,6 +71,8 @@ class NodeCause(StrEnum):
     STOPPED = "stopped"
     LEFT = "left"
     LEADER_CHANGED = "leader-changed"
+    # its daemon keeps asking for a session, and gets none
+    REFUSED = "refused"
 
 
 class TaskCause(StrEnum):

@@ -23,7 +23,7 @@ from shoal.model.findings import causes
 from shoal.model.monitoring import DiskFault, DiskReport
 from shoal.model.objects import Node, Task, node_name
 from shoal.model.records import RecordKind
-from shoal.model.states import Availability, NodeState
+from shoal.model.states import Availability, NodeCause, NodeState
 from shoal.model.status.finding import Finding, undecided
 from shoal.model.status.kinds import NODE, QUORUM
 from shoal.model.status.remedies import single_step
@@ -38,10 +38,11 @@ def node_findings(view: SwarmView, waits: Waits) -> Iterator[Finding]:
     lost_votes = LOST_VOTES.all(view)
     waiting = _tasks_by_awaited_node(view) if any(map(is_down, view.nodes())) else {}
     for node in view.nodes():
-        if node.status.state == NodeState.UNKNOWN:
+        is_refused = node.status.cause == NodeCause.REFUSED
+        if node.status.state == NodeState.UNKNOWN and not is_refused:
             yield undecided(NODE, node.id)
         # a node is drained before it is switched off on purpose
-        elif is_down(node) and node.spec.availability != Availability.DRAIN:
+        elif is_refused or (is_down(node) and node.spec.availability != Availability.DRAIN):
             services = services_of(view, (*view.tasks_of_node(node.id), *waiting.get(node.id, ())))
             yield causes.NODE_DOWN.about(
                 node,

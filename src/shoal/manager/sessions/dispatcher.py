@@ -9,7 +9,7 @@ A node is READY while its session lasts. How the session ends decides how soon t
 If the owner has set a heartbeat period, a node has three of them to reconnect after a closed or silent link.
 The status also says whether the host is up, in which case its tasks may still answer (`core/dispatch/traffic.py`).
 A new leader gives all nodes three heartbeat periods to connect, and more while they keep arriving: the rest may be
-waiting in its own queue.
+waiting in its own queue. A node that is refused still runs its tasks, so it isn't DOWN for as long as it keeps asking.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ import structlog
 
 from shoal.core.cluster.restarts import is_excused
 from shoal.core.cluster.shutdown import LEFT_MESSAGE, connected_status, shutdown_stage
+from shoal.core.data.backups.recipe_keys import worker_obstacle
 from shoal.core.dispatch.session_pace import manager_silence_seconds, opening_seconds
 from shoal.core.services.stateful import SILENCE_BEFORE_DOWN_NS, has_own_heartbeat
 from shoal.errors import Forbidden, NotFound, ShoalError
@@ -60,6 +61,8 @@ _log = structlog.get_logger(__name__)
 LEADER_CHANGED = 'Node moved to "unknown" state due to leadership change in cluster'
 # how long a node may take to reconnect after its link was closed
 RETURN_SECONDS = 2.0
+# how long a refused node may take to ask again
+ASKING_SECONDS = 5.0
 HEARTBEAT_WATCH_SECONDS = 1.0
 # the longest time a link may go without an acknowledgement, plus time for the first link to open
 MEMBER_SILENCE_SECONDS = 3.5
@@ -209,7 +212,7 @@ class Dispatcher:
             if (node := self._store.view.get(Node, identity.node_id)) is None:
                 await link.send(EndSession(reason=f"node {identity.node_id} is not part of this swarm", removed=True))
                 raise NotFound(f"node {identity.node_id} not found")
-            if reason := why_too_old(f"node {node_name(node, node.id)}", opening.description.shoal_version):
+            if reason := self._why_refused(node, opening, address):
                 await self._note_refusal(node, reason)
                 await link.send(EndSession(reason=reason))
                 return
@@ -224,10 +227,23 @@ class Dispatcher:
         finally:
             link.close()
 
+    def _why_refused(self, node: Node, opening: OpenSession, address: str) -> str:
+        if reason := why_too_old(f"node {node_name(node, node.id)}", opening.description.shoal_version):
+            return reason
+        described = replace(node, description=opening.description, status=replace(node.status, address=address))
+        return worker_obstacle(self._store.view, described)
+
     async def _note_refusal(self, node: Node, reason: str) -> None:
-        """Let `shoal status` say why a node stays away. Until it is down, it has its usual time to return."""
-        if node.status.message != reason and node.status.state != NodeState.READY:
-            patch = PatchNode(id=node.id, status=replace(node.status, message=reason))
+        """Say why a node stays away. It can't be told to stop its tasks, so they must not be replaced."""
+        if node.id in self._sessions:
+            return
+        status = replace(node.status, message=reason)
+        if node.status.state != NodeState.DOWN:
+            status = replace(status, state=NodeState.UNKNOWN, cause=NodeCause.REFUSED)
+            self._end_absence(node.id)
+            self._mark_down_later(node.id, self._grace_seconds() + ASKING_SECONDS, reason, HostState.UNKNOWN)
+        if status != node.status:
+            patch = PatchNode(id=node.id, status=status)
             await self._store.update(lambda view: [patch] if view.node(node.id) is node else [])
 
     async def _serve(self, link: Link, identity: Identity, address: str, opening: OpenSession) -> None:
@@ -239,9 +255,7 @@ class Dispatcher:
                 previous.streams.detach()
             previous.end("replaced by a new session of this node")
         self._sessions[node_id] = session
-        absence = self._absences.pop(node_id, None)
-        if absence is not None:
-            absence.cancel()
+        self._end_absence(node_id)
         if self._is_expected(node_id):
             self._arrival_at = asyncio.get_running_loop().time()
         status = connected_status(opening.shutdown, address)
@@ -311,6 +325,10 @@ class Dispatcher:
         """Whether this process has just been suspended, be it so recently that the watch hasn't run since."""
         now = asyncio.get_running_loop().time()
         return now - self._looked_at > OWN_PAUSE_SECONDS or now - self._resumed_at < MEMBER_SILENCE_SECONDS
+
+    def _end_absence(self, node_id: str) -> None:
+        if (absence := self._absences.pop(node_id, None)) is not None:
+            absence.cancel()
 
     def _mark_down_later(self, node_id: str, within_seconds: float, reason: str, host: HostState) -> None:
         task = asyncio.create_task(self._mark_down(node_id, within_seconds, reason, host), name=f"absence of {node_id}")

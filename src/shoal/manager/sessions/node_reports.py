@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shoal.core.data.backups.recipe_keys import check_worker
 from shoal.core.data.volumes.records import plan_stamps, plan_volume_list
 from shoal.core.images.tags import plan_tags
 from shoal.errors import OutOfSequence
@@ -40,6 +41,8 @@ async def write_node_report(
         records = plan_stamps(view, node_id, described.stamps)
         node = view.node(node_id)
         if node is not None:
+            # constraints also choose by what a node says about itself
+            check_worker(view, replace(node, description=description, status=status or node.status))
             records = [*records, *plan_tags(view, node, description, is_in_session=isinstance(described, DescribeNode))]
         if node is None or node.volumes == volumes:
             return [*ends, *records, PatchNode(id=node_id, status=status, description=description)]

@@ -39,17 +39,25 @@ def check_swarm_key(view: SecretsView, labels: Mapping[str, str]) -> None:
 
 
 def check_worker(view: SecretsView, node: Node) -> None:
-    """`node`: as it is about to be. A manager may be demoted: it has had the whole state. Raises InvalidArgument."""
+    """`node`: as it is about to be. Raises InvalidArgument."""
+    if obstacle := worker_obstacle(view, node):
+        raise InvalidArgument(obstacle)
+
+
+def worker_obstacle(view: SecretsView, node: Node) -> str:
+    """Return why a node must not become like this, or nothing. A manager may be demoted: it has had the whole state."""
     labels, stored = _swarm_labels(view), view.node(node.id)
-    if node.spec.role == Role.MANAGER or (stored is not None and stored.spec.role == Role.MANAGER):
-        return
-    for spec in (service.spec for service in view.services()):
+    is_manager = node.spec.role == Role.MANAGER or (stored is not None and stored.spec.role == Role.MANAGER)
+    if is_manager or not SWARM_REPOSITORY.is_set(labels):
+        return ""
+    for spec in (service.spec for service in view.services() if RECIPE_LABEL in service.spec.labels):
         if _exposed_among(view, spec, labels, [node]) and not _exposed_worker(view, spec, labels):
-            raise InvalidArgument(
+            return (
                 f"service {spec.name} could then run on this worker, and the password of its archive would open the "
                 f"swarm's saved state with all its secrets: make the node a manager, or first change the service: "
                 f"{as_prose(causes.EXPOSED_STATE_KEY.steps)}"
             )
+    return ""
 
 
 def exposed_key_findings(view: SecretsView) -> Iterator[Finding]:
