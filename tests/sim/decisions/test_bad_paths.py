@@ -391,3 +391,44 @@ def test_rebalancing_moves_no_replica_away_from_its_database(swarm):
     swarm.shoal("service rebalance -d web")
     swarm.pass_seconds(60)
     assert swarm.places("web") == [swarm.hosts["h4"]] * 2
+
+
+ON_DISK = "--network back --mount src=files,dst=/data,volume-driver=disk"
+
+
+@pytest.mark.parametrize("far_end", [0, 1])
+def test_an_update_keeps_a_task_with_shared_storage_in_reach_of_its_clients(swarm, far_end):
+    site(swarm, "--constraint node.hostname==h2", replicas=1)
+    home = swarm.start("db", f"{ON_DISK} --constraint node.hostname!=h2")
+    swarm.shoal("service update -d --constraint-rm node.id!=node1 db")
+    other = [name for name in ("h1", "h3", "h4") if name != home.name][far_end]
+    swarm.break_pair("h2", other)
+    swarm.pass_seconds(8)
+    swarm.shoal(f"service update -d --constraint-add node.hostname=={other} db")
+    swarm.pass_seconds(30)
+    assert swarm.places("db") == [home]
+    assert f"a broken link cuts off {other}" in swarm.shoal("service ps --no-trunc db")
+    swarm.shoal(f"service update --force --constraint-rm node.hostname=={other} db")
+    assert swarm.places("db") not in ([], [swarm.hosts[other]])
+
+
+def test_a_task_with_shared_storage_is_updated_if_it_is_cut_off_anyway(swarm):
+    site(swarm, "--constraint node.hostname==h2", replicas=1)
+    home = swarm.start("db", f"{ON_DISK} --constraint node.hostname==h3")
+    swarm.break_pair("h2", "h3")
+    swarm.pass_seconds(8)
+    swarm.shoal("service update --force db")
+    assert swarm.places("db") == [home]
+
+
+@pytest.mark.parametrize("far_end", ["h3", "h4"])
+def test_an_update_replaces_the_replica_that_is_cut_off_before_the_one_that_serves(swarm, far_end):
+    database(swarm)
+    site(swarm, "--constraint node.hostname!=h1 --constraint node.hostname!=h2 --update-order stop-first", replicas=2)
+    swarm.break_pair("h2", far_end)
+    swarm.pass_seconds(8)
+    swarm.shoal("service update -d --force --constraint-rm node.hostname!=h1 web")
+    for _ in range(150):
+        swarm.pass_seconds(0.2)
+        assert set(swarm.places("web")) - {swarm.hosts[far_end]}
+    assert swarm.get("/services/web")["UpdateStatus"]["State"] == "completed"

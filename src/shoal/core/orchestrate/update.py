@@ -82,6 +82,10 @@ def _next_batch(plan: Plan, context: UpdateContext, progress: UpdateProgress) ->
     # slots with data are scaled away from the highest, which must take a doubtful release first
     is_descending = context.in_order or keeps_data(context.service.spec)
     slots = sorted(_unplanned(plan, progress.outdated), key=lambda slot: slot.place, reverse=is_descending)
+    if not is_descending:
+        # their successors may get nodes with good paths, and then serve while the others are replaced
+        cut_off_tasks = context.lookups.cut_off_tasks()
+        slots.sort(key=lambda slot: -cut_off_tasks.get(slot.latest.id, 0))
     if context.spares:
         # these slots free the room that the others lack
         slots.sort(key=lambda slot: spares.spare_of(context, slot) is None)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from copy import copy
+from functools import cache
 
 from shoal.core.cluster.shutdown import has_said_goodbye
 from shoal.core.data.members.homes import nodes_of_other_members
@@ -41,13 +42,20 @@ from shoal.core.data.volumes.shared.attached_disks import (
 from shoal.core.data.volumes.shared.lost_writers import is_guarded, wait_for_lost_writer
 from shoal.core.data.volumes.sharing import is_spread
 from shoal.core.data.volumes.writers import Writers
+from shoal.core.dispatch.cut_off_tasks import CutOffs
 from shoal.core.members.quorum import has_members
 from shoal.core.placement.failing_nodes import FailingNodes
 from shoal.core.placement.filters import first_failure, fits_beside, takes_tasks
 from shoal.core.placement.nodes import NodeInfo
-from shoal.core.placement.place import explain, place, reasons_against
+from shoal.core.placement.place import explain, reasons_against
 from shoal.core.placement.requests import avoided_nodes, request_for
-from shoal.core.schedule.plan import ASSIGNED_MESSAGE, keep_pending, placement_patch
+from shoal.core.schedule.plan import (
+    ASSIGNED_MESSAGE,
+    keep_pending,
+    nodes_out_of_reach,
+    place_on_connected_nodes,
+    placement_patch,
+)
 from shoal.core.schedule.stranded_peers import STRANDED_PEER_DELAY_NS, stranded_peer
 from shoal.core.services.constraint import may_run_on
 from shoal.core.services.data_sources import (
@@ -105,6 +113,7 @@ class DataPlacement:
         self._missing = MissingData(view, self._homes)
         self._companions = Companions(view, self._homes)
         self._writers = Writers(view)
+        self._cut_offs = cache(lambda: CutOffs(view))
         self._moves = tuple(MOVES.all(view).values())
         self.patches: list[PatchTask] = []
         self._rebuilds: list[Action] = []
@@ -268,8 +277,9 @@ class DataPlacement:
         node_id = self._node_of_anonymous_volumes(task, service)
         if node_id in infos:
             return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
+        unwanted_ids = avoided_nodes(task) | nodes_out_of_reach(self._view, self._cut_offs(), task)
         for node_id in (*self._nodes_with_disks(task), *self._companions.preferred_nodes(service)):
-            if node_id in infos and node_id not in avoided_nodes(task) and not first_failure(request, infos[node_id]):
+            if node_id in infos and node_id not in unwanted_ids and not first_failure(request, infos[node_id]):
                 return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
         return self._place(task, service, infos, ASSIGNED_MESSAGE, left)
 
@@ -442,7 +452,8 @@ class DataPlacement:
                 return ""
         request = request_for(task, self._view.revision_of(task), service)
         avoidance = self._failing_nodes.avoidance_of(task)
-        found = place(request, 1, infos, avoidance.blamed_ids, avoidance.doubted_ids)
+        cut_off_ids = nodes_out_of_reach(self._view, self._cut_offs(), task) if message == ASSIGNED_MESSAGE else set()
+        found = place_on_connected_nodes(request, 1, infos, avoidance, cut_off_ids)
         if not found.node_ids:
             self._hold(task, found.explanation)
             self.crowded.append(task)

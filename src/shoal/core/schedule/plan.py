@@ -69,13 +69,19 @@ def plan_placement(
         connected = _successors_of_connected_tasks(members, cut_off_ids, view)
         placements: dict[str, Placement] = {}
         if connected:
-            found = _place_on_connected_nodes(request, len(connected), infos, avoidance, cut_off_ids)
+            found = place_on_connected_nodes(request, len(connected), infos, avoidance, cut_off_ids)
             placements |= successors.distribute(connected, found, request, barred_ids)
         others = [task for task in members if task.id not in placements]
         found = place(request, len(others), infos, unwanted_ids, avoidance.doubted_ids)
         placements |= successors.distribute(others, found, request, barred_ids)
         patches += (placement_patch(task, placements[task.id], ASSIGNED_MESSAGE, now_ns) for task in members)
     return [patch for patch in patches if patch is not None]
+
+
+def nodes_out_of_reach(view: SwarmView, cut_offs: CutOffs, task: Task) -> set[str]:
+    """Return the nodes on which an update would exchange a working task for one behind a broken link."""
+    cut_off_ids = cut_offs.worst_nodes_for(view.revision_of(task).spec)
+    return cut_off_ids if _successors_of_connected_tasks([task], cut_off_ids, view) else set()
 
 
 def _successors_of_connected_tasks(members: list[Task], cut_off_ids: Collection[str], view: SwarmView) -> list[Task]:
@@ -94,15 +100,15 @@ def _successors_of_connected_tasks(members: list[Task], cut_off_ids: Collection[
     return [task for task in members if task.slot in slots]
 
 
-def _place_on_connected_nodes(
+def place_on_connected_nodes(
     request: Request, count: int, infos: dict[str, NodeInfo], avoidance: Avoidance, cut_off_ids: Collection[str]
 ) -> Placement:
     """A task that gets no node lacks room like any other, so its update may stop the old task and take that node."""
     connected = {node_id: info for node_id, info in infos.items() if node_id not in cut_off_ids}
     found = place(request, count, connected, avoidance.blamed_ids, avoidance.doubted_ids)
-    if not found.explanation:
-        return found
     names = sorted(node_name(info.node, node_id) for node_id, info in infos.items() if node_id in cut_off_ids)
+    if not found.explanation or not names:
+        return found
     return replace(found, explanation=f"{found.explanation}, and a broken link cuts off {', '.join(names)}")
 
 
