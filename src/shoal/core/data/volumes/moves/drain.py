@@ -74,7 +74,7 @@ def _plan_node(plan: Plan, view: SwarmView, node: Node, new_id: NewId, now_ns: i
             if service is None or not is_settled or not leaves_by_move(view, service, task.slot, node):
                 continue
             earlier = [move for move in failed_drains(view, node) if (service.spec.name, task.slot) in move.slots]
-            due_ns = max((move.ended_at_ns + RETRY_NS for move in earlier), default=0)
+            due_ns = max((_retry_at_ns(view, move) for move in earlier), default=0)
             if due_ns > now_ns:
                 plan.wake(due_ns)
                 continue
@@ -83,6 +83,14 @@ def _plan_node(plan: Plan, view: SwarmView, node: Node, new_id: NewId, now_ns: i
                 for action in plan_new_move(view, replace(move, is_for_drain=True)):
                     plan.add(action, f"move {move.id}: node {node.id} is drained")
                 return
+
+
+def _retry_at_ns(view: SwarmView, failed: Move) -> int:
+    """A release that has come since may have removed the cause, such as a missing image."""
+    services = filter(None, (view.service_named(name) for name, _ in failed.slots))
+    updates = (service.update_status for service in services if service.update_status is not None)
+    has_new_release = any(update.completed_at_ns > failed.started_at_ns for update in updates)
+    return 0 if has_new_release and failed.is_tidy else failed.ended_at_ns + RETRY_NS
 
 
 def attempt_to_move(

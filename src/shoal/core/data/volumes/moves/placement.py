@@ -102,13 +102,15 @@ def drain_targets(view: SwarmView, service: Service, slot: int, node: Node) -> I
     """Yield the nodes to which a drain could move a slot, once they are up and have room."""
     volumes = [source.name for source in sources_of(service.spec, service.id, slot) if source.is_volume]
     taken = nodes_of_other_members(view, service, slot)
+    # what a failed move has left there goes once the node is up
+    untidy_ids = {move.target_id for move in _untidy_moves(view, service, slot, node) if move.error}
     for other in view.nodes():
         if other.id in taken:
             continue
         is_open = other.spec.availability == Availability.ACTIVE and other.has_described_itself and other.id != node.id
         taken_names = (name for name in volumes if has_volume(view, other, name))
-        is_free = is_open and all(is_outdated_on(view, name, other.id) for name in taken_names)
-        if is_free and may_run_on(service.spec, other):
+        is_free = other.id in untidy_ids or all(is_outdated_on(view, name, other.id) for name in taken_names)
+        if is_open and is_free and may_run_on(service.spec, other):
             yield other
 
 
@@ -134,8 +136,13 @@ def leaves_by_move(view: SwarmView, service: Service, slot: int, node: Node) -> 
         users = [writer for name in mounted_volumes(spec, service.id, slot) for writer in homes.writers_of(name)]
         if not users or not all(_moves_unasked(view, writer, 1) for writer in users):
             return _reads_what_moves(view, service, slot, node)
-    moves = (move for move in MOVES.all(view).values() if move.source_id == node.id and not move.is_tidy)
-    return any((spec.name, slot) in move.slots for move in moves) or any(drain_targets(view, service, slot, node))
+    is_leaving = any(not move.error for move in _untidy_moves(view, service, slot, node))
+    return is_leaving or any(drain_targets(view, service, slot, node))
+
+
+def _untidy_moves(view: SwarmView, service: Service, slot: int, source: Node) -> list[Move]:
+    moves = (move for move in MOVES.all(view).values() if move.source_id == source.id and not move.is_tidy)
+    return [move for move in moves if (service.spec.name, slot) in move.slots]
 
 
 def _moves_unasked(view: SwarmView, service: Service, slot: int) -> bool:
