@@ -482,6 +482,23 @@ def test_a_site_that_its_proxy_cannot_see(swarm, reader):
     reader.ends()
 
 
+def test_replicas_with_data_on_one_node(swarm, reader):
+    for name in ("h2", "h3", "h4"):
+        swarm.shoal(f"node update --availability drain {name}")
+    swarm.create("cache", "--replicas 2 --mount src=cache-{{.Task.Slot}},dst=/data")
+    swarm.create("sharing", "--replicas 2 --mount src=uploads,dst=/data")
+    swarm.create("pinned", "--replicas 2 --mount src=pinned-{{.Task.Slot}},dst=/data --constraint node.hostname==h1")
+    swarm.pass_seconds(20)
+    assert not [each for each in swarm.findings() if each.cause == "lopsided"]
+    swarm.shoal("node update --availability active h2")
+    reader.finds("lopsided", "cache is unevenly spread: node h1 has all of its 2 replicas, and h2 could take one")
+    assert [each.subject for each in swarm.findings() if each.cause == "lopsided"] == ["cache"]
+    assert "rebalance" not in reader.remedy
+    reader.follow("volume move")
+    reader.ends()
+    assert len(set(swarm.places("cache"))) == 2
+
+
 def test_replicas_on_one_node(swarm, reader):
     for name in ("h2", "h3", "h4"):
         swarm.shoal(f"node update --availability drain {name}")

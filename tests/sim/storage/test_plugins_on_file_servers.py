@@ -72,6 +72,7 @@ def test_a_new_service_can_do_without_the_wait_of_a_removed_one(swarm, monkeypat
     dead.power_off()
     swarm.pass_seconds(30)
     CHANGES["a new service"](swarm)
+    swarm.pass_seconds(30)
     assert "--stateful=false" in swarm.shoal("status", fails=True)
     swarm.shoal("service update -d --stateful=false shop_db")
     swarm.until(lambda: writers(swarm))

@@ -115,7 +115,7 @@ def survey(
             if ONE_OFF.of(service.spec.labels) != "attached":
                 found += service_findings(view, service, waits, now_ns, has_maintenance)
                 found += member_findings(view, service, waits)
-                found += spread_findings(view, service, proposals)
+                found += spread_findings(view, service, proposals, now_ns)
                 found += exposure_findings(service)
                 found += repository_findings(view, service)
                 found += schedule_findings(service)

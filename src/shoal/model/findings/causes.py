@@ -390,7 +390,8 @@ STOPPED_SERVER = Cause("stopped-server", kinds.REPLICAS,
 LOPSIDED = Cause("lopsided", kinds.SPREAD,
     "service {name} is unevenly spread: node {full} has {share} of its {total} replicas, and {free} could take one",
     meaning="The failure of one node or zone would cost a service more replicas than it has to.",
-    steps=(RemedyStep("run", "shoal service rebalance {name}"),), severity=RISK)
+    steps=(RemedyStep("run", "shoal service rebalance {movable}"),
+           RemedyStep("run", "shoal volume move {volume} {free_node}")), severity=RISK)
 SINGLE_COPY = Cause("single-copy", kinds.IMAGE, "{holder} has the image {image} of {users}: {why}",
     meaning="For 20 seconds, fewer than two nodes have had an image of a live release, or of the release to which "
     "`shoal rollback` returns.",
