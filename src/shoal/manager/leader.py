@@ -29,7 +29,6 @@ from shoal.manager.images.copies import ImageCopies
 from shoal.manager.images.pruning import ImageNeeds
 from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
-from shoal.manager.loops.file_servers import file_servers
 from shoal.manager.loops.floating_address import FloatingAddress
 from shoal.manager.loops.network_keys import network_keys
 from shoal.manager.loops.one_offs import OneOffs
@@ -53,7 +52,7 @@ from shoal.manager.volumes.work import DataWork
 from shoal.model.backups import BACKUPS, COVERAGES
 from shoal.model.containers.project_files import LABEL_PREFIX
 from shoal.model.members import MEMBERS, PRIMARIES
-from shoal.model.objects import Cluster, Node, Record, Revision, Service
+from shoal.model.objects import Cluster, Node, Record, Revision, Service, Task
 from shoal.model.states import Availability
 from shoal.model.volumes.moves import MOVES
 from shoal.model.volumes.standby import LAST_COPIES, NODE_POOLS, PAST_FAILOVERS
@@ -87,6 +86,10 @@ def _calls_for_leases(value: object) -> bool:
     return (isinstance(value, Revision) and bool(FAILOVER.of(value.spec.labels))) or _calls_for_standby(value)
 
 
+def _calls_for_file_servers(value: object) -> bool:
+    return isinstance(value, Task) and bool(value.status.served_plugin_volumes)
+
+
 def _calls_for_standby(value: object) -> bool:
     has_label = isinstance(value, Cluster) and any(
         each.is_set(value.spec.labels) for each in (STANDBY, STANDBY_FAILOVER)
@@ -114,6 +117,7 @@ LAZY_LOOPS = {
     "moves": ("shoal.manager.volumes.moves:Moves", (Node, Record), _calls_for_moves),
     "backups": ("shoal.manager.backups.loop:Backups", (Service, Cluster, Record), _calls_for_backups),
     "leases": ("shoal.manager.leases.loop:Leases", (Revision, Cluster, Node, Record), _calls_for_leases),
+    "file servers": ("shoal.manager.loops.file_servers:FileServers", (Task,), _calls_for_file_servers),
     "standby": ("shoal.manager.standby.loop:Standbys", (Cluster, Node, Record), _calls_for_standby),
     "update snapshots": (
         "shoal.manager.standby.update_snapshots:UpdateSnapshots",
@@ -162,7 +166,6 @@ class Leader:
             loops.scheduler(store, store.clock),
             loops.home_recorder(store, store.clock),
             loops.reaper(store, store.clock),
-            file_servers(store),
             network_keys(store, store.clock),
             late_payloads(store, store.clock),
             cron(store, clock),
