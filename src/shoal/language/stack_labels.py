@@ -8,6 +8,8 @@ RECIPE_IMPORT_PATH = "/imported"
 IMAGE_LABEL = "com.docker.stack.image"
 # of a step of `pre_start`: the full name of its service
 STEP_LABEL = "io.shoal.pre-start"
+# of a secret or config with data that only the command of a `stack run` gets: the name that it stands in for
+RUN_COPY_LABEL = "io.shoal.run-copy"
 # of a task's container: what `expose` lists, separated by commas, since a service has no field for it
 EXPOSE_LABEL = "shoal.expose"
 # of requests: has the same value for all services that one command writes, and marks a deployment's builds

@@ -6,6 +6,8 @@ still serves.
 
 from __future__ import annotations
 
+import copy
+import secrets
 import sys
 from collections.abc import Sequence
 from contextlib import redirect_stdout
@@ -34,7 +36,7 @@ from shoal.compose.builds import image_builds, with_bases
 from shoal.compose.converting.aliases import scoped_name
 from shoal.compose.plan import CREATE, PlannedChange
 from shoal.errors import InvalidArgument
-from shoal.language.stack_labels import IMAGE_LABEL
+from shoal.language.stack_labels import IMAGE_LABEL, RUN_COPY_LABEL
 from shoal.lib.json_types import Json, ReadOnlyJson
 from shoal.model.base import replace
 from shoal.model.containers.project_files import (
@@ -86,6 +88,7 @@ def run_from_files(given: Json, stack: str, service: str, words: tuple[str, ...]
         spec = plan.specs[name]
         plan.logins.announce()
         _provide_objects(plan, spec)
+        spec = _with_new_data(plan, spec)
         if not draft.current.by_kind["service"]:
             # the project may be live under another name, and a dump of empty volumes would succeed
             consequence = f"its volumes may be empty, and what {service} depends on isn't running"
@@ -111,18 +114,33 @@ def _provide_objects(plan: Plan, spec: ReadOnlyJson) -> None:
         is_shared = not files.is_mounted and draft.current.by_kind["service"]
         if is_shared and files not in deployed_files(draft.current, files.name):
             print_effects([caution(f"the command gets {shown(files.name)} as it is before the release")])
-    for change in needed:
-        if change.has_new_data:
-            text = (
-                f"the command gets the data that {change.kind} {change.name} has before the release, which is "
-                "what the swarm stores now and not what your file has"
-            )
-            print_effects([caution(text)])
+
+
+def _with_new_data(plan: Plan, spec: ReadOnlyJson) -> ReadOnlyJson:
+    """Return the spec with a copy in place of each changed secret or config. The leader removes unused copies."""
+    draft, spec = plan.draft, copy.deepcopy(spec)
+    bodies = {"secret": draft.desired.secrets, "config": draft.desired.configs}
+    for change in plan.changes:
+        if not change.has_new_data or not _is_needed(change, spec):
+            continue
+        click.echo(f"Creating a copy of {change.kind} {change.name} with its new data, for this command only")
+        # a token may only create names that begin with its stack's
+        name = f"{draft.desired.name[:50]}_run-{secrets.token_hex(4)}"
+        body = bodies[change.kind][change.name]
+        labels = {**body["Labels"], RUN_COPY_LABEL: change.name}
+        draft.current.client.post(f"/{change.kind}s/create", {**body, "Name": name, "Labels": labels})
+        for reference in _references_to(change, spec):
+            reference[f"{change.kind.capitalize()}Name"] = name
+    return spec
 
 
 def _is_needed(change: PlannedChange, spec: ReadOnlyJson) -> bool:
     if change.kind == "network":
         return any(network["Target"] == change.name for network in spec["TaskTemplate"]["Networks"])
+    return bool(_references_to(change, spec))
+
+
+def _references_to(change: PlannedChange, spec: ReadOnlyJson) -> list[Json]:
     word = change.kind.capitalize()
     references = spec["TaskTemplate"]["ContainerSpec"].get(f"{word}s", ())
-    return any(reference[f"{word}Name"] == change.name for reference in references)
+    return [reference for reference in references if reference[f"{word}Name"] == change.name]

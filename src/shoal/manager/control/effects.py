@@ -34,7 +34,7 @@ from shoal.core.services.kinds import is_meant_to_end
 from shoal.core.services.payload_versions import data_by_version
 from shoal.errors import Conflict
 from shoal.language.file_archive import PROJECT_FILE_LABEL
-from shoal.language.stack_labels import NAMESPACE_LABEL
+from shoal.language.stack_labels import NAMESPACE_LABEL, RUN_COPY_LABEL
 from shoal.manager.control.service_payloads import uses_of
 from shoal.model.actions import Action
 from shoal.model.containers.project_files import sent_files
@@ -219,7 +219,8 @@ def _stack_release(view: View, stack: str, outsiders: Collection[str] = ()) -> R
     payloads: list[Secret | Config] = [*view.find(Secret), *view.find(Config)]
     for payload in payloads:
         kind, spec = SECRET if isinstance(payload, Secret) else CONFIG, payload.spec
-        is_own = spec.labels.get(NAMESPACE_LABEL) == stack and PROJECT_FILE_LABEL not in spec.labels
+        is_declared = spec.labels.keys().isdisjoint((PROJECT_FILE_LABEL, RUN_COPY_LABEL))
+        is_own = spec.labels.get(NAMESPACE_LABEL) == stack and is_declared
         if is_own and (kind, spec.name) not in mounted:
             values[ValueKey(kind, "", spec.name)] = spec.data
     return release._replace(values=values)

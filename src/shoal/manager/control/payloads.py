@@ -182,13 +182,18 @@ def kind_of(type_: type[Secret | Config]) -> Kind:
     return "secret" if type_ is Secret else "config"
 
 
-def _check_unused(view: View, kind: Kind, id_: str, name: str) -> None:
+def users_of(view: View, kind: Kind, id_: str) -> list[str]:
+    """Return the names of the services that mount a secret or config."""
     users: list[str] = []
     for service in view.find(Service):
         container = service.spec.task_template.container_spec
         if container is not None and id_ in _referenced_ids(container, kind):
             users.append(service.spec.name)
-    if users:
+    return users
+
+
+def _check_unused(view: View, kind: Kind, id_: str, name: str) -> None:
+    if users := users_of(view, kind, id_):
         plural = "s" if len(users) > 1 else ""
         raise InvalidArgument(f"{kind} '{name}' is in use by the following service{plural}: {', '.join(sorted(users))}")
 

@@ -1,13 +1,16 @@
-"""Removes one-off tasks that have ended, or whose clients have vanished."""
+"""Removes one-off tasks that have ended, or whose clients have vanished, and the secrets and configs made for them."""
 
 from __future__ import annotations
 
 from shoal.core.confinement import may_hold
 from shoal.core.one_off import detached_end_ns
 from shoal.core.settings.service import ONE_OFF
+from shoal.language.stack_labels import RUN_COPY_LABEL
 from shoal.lib.units import SECOND_NS
+from shoal.manager.control.payloads import kind_of, users_of
 from shoal.manager.reconciler import Reconciler, ReconcileResult, each_key
 from shoal.model.actions import Remove
+from shoal.model.objects import Config, Secret
 from shoal.store.feed import with_label
 from shoal.store.store import Store
 from shoal.store.view import View
@@ -50,3 +53,30 @@ class OneOffs:
         if end_ns is None or end_ns > now_ns:
             return ReconcileResult(wake_at_ns=end_ns or now_ns + POLL_NS)
         return ReconcileResult(actions=[Remove(kind="service", id=service_id)], why=[f"{service.spec.name}: is over"])
+
+
+def run_copies_loop(store: Store) -> Reconciler:
+    """Remove what `stack run` has made of changed secrets and configs, once no task has it."""
+    return Reconciler(
+        "copies for one-off tasks",
+        store,
+        store.clock,
+        ("secret", "config"),
+        keys_of_change=lambda _view, change: (change.id,),
+        all_keys=lambda view: [*(each.id for each in view.find(Secret)), *(each.id for each in view.find(Config))],
+        plan=each_key(_plan_run_copy),
+    )
+
+
+def _plan_run_copy(view: View, payload_id: str, now_ns: int) -> ReconcileResult:
+    payload = view.get(Secret, payload_id) or view.get(Config, payload_id)
+    if payload is None or RUN_COPY_LABEL not in payload.spec.labels:
+        return ReconcileResult()
+    # its task is created by a later request
+    due_ns = payload.meta.created_at_ns + LEASE_NS
+    if now_ns < due_ns:
+        return ReconcileResult(wake_at_ns=due_ns)
+    kind = kind_of(type(payload))
+    if users_of(view, kind, payload_id):
+        return ReconcileResult(wake_at_ns=now_ns + LEASE_NS)
+    return ReconcileResult(actions=[Remove(kind=kind, id=payload_id)], why=[f"{payload.spec.name}: its task is over"])
