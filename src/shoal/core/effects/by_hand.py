@@ -9,12 +9,14 @@ import msgspec
 
 from shoal.core.deployments.history import is_same
 from shoal.core.orchestrate.comparison import comparable_endpoint, comparable_template
+from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.scheduled_runs import has_scheduled_runs
 from shoal.core.settings.service import HTTPS_MAINTENANCE
 from shoal.language.stack_labels import GUARDS_BY_HAND_LABEL, STOPPED_LABEL
-from shoal.model.deployments import ChangesByHand, DeploymentPhase, StackDeployment
+from shoal.model.base import replace
+from shoal.model.deployments import ChangesByHand, DeploymentPhase, ServiceChange, StackDeployment
 from shoal.model.objects import Revision
-from shoal.model.specs import ServiceSpec
+from shoal.model.specs import ReplicatedService, ServiceMode, ServiceSpec
 
 MAX_DIGITS = 20
 _CONTAINER = "TaskTemplate.ContainerSpec."
@@ -55,6 +57,29 @@ def moves_on_from_rollback(deployments: Sequence[StackDeployment], before: Servi
     is_of_files = any(spec is not None and not changed_settings(spec, before) for spec in of_files)
     withdrawn = changes[-1].after if changes else None
     return is_of_files and withdrawn is not None and bool(changed_settings(withdrawn, after))
+
+
+def without_stop(
+    deployments: Sequence[StackDeployment], revisions: Sequence[Revision], change: ServiceChange
+) -> ServiceChange:
+    """Return a change whose service begins with the replicas that `deployments` gave it, if a person had stopped it.
+
+    Such a stop lasts until the next deployment, so it is no part of the release to which a rollback returns.
+    """
+    spec = change.before
+    if spec is None or not change.had_manual_change or not _is_stopped(spec):
+        return change
+    deployed, _ = _as_deployed(deployments, sorted(revisions, key=lambda revision: revision.spec_version), spec)
+    # the history may not reach back that far
+    replicas = replicas_of(deployed or change.after or ServiceSpec())
+    labels = {label: text for label, text in spec.labels.items() if label != STOPPED_LABEL}
+    started = replace(spec, labels=labels, mode=ServiceMode(replicated=ReplicatedService(replicas=replicas)))
+    has_other_changes = deployed is None or bool(changed_settings(deployed, started))
+    return replace(change, before=started, had_manual_change=has_other_changes)
+
+
+def _is_stopped(spec: ServiceSpec) -> bool:
+    return is_replicated(spec) and not replicas_of(spec) and not has_scheduled_runs(spec)
 
 
 def _as_deployed(

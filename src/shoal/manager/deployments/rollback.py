@@ -13,11 +13,10 @@ from shoal.core.deployments.service_reports import Condition
 from shoal.core.deployments.site_checks import with_earlier_standard
 from shoal.core.deployments.transitions import verdict_so_far
 from shoal.core.deployments.verdict import present_reports
-from shoal.core.effects.by_hand import changes_by_hand
+from shoal.core.effects.by_hand import changes_by_hand, without_stop
 from shoal.core.effects.keys import salted
 from shoal.core.effects.wording import lines_to_store, summary_lines
 from shoal.core.images.holders import why_it_cannot_start
-from shoal.core.services.defaults import is_replicated, replicas_of
 from shoal.core.services.kinds import as_observed, has_clients
 from shoal.errors import InvalidArgument
 from shoal.lib.units import SECOND_NS
@@ -69,7 +68,7 @@ def plan_rollback(
     view: View, stack: str, request: RollbackRequest, new_id: Callable[[], str], now_ns: int
 ) -> Planned[RollbackPlan]:
     """Return one log entry, with what it does. Raises InvalidArgument."""
-    whole = requested_target(view, stack, request.to)
+    whole = _without_stops(view, stack, requested_target(view, stack, request.to))
     target, left_out = _without(view, whole, request.left_out), sorted(whole.changes.keys() & set(request.left_out))
     restoring = Restoring(view, new_id, now_ns, kept_secrets=request.left_out)
     stored = history.history_of(view, stack)
@@ -137,6 +136,15 @@ def _with_origin(plan: RollbackPlan, first: StackDeployment | None, now_ns: int)
         return plan
     age_seconds = max(now_ns - first.at_ns, 0) // SECOND_NS
     return replace(plan, commit=first.commit, commit_subject=first.commit_subject, age_seconds=age_seconds)
+
+
+def _without_stops(view: View, stack: str, target: StackTarget) -> StackTarget:
+    earlier = [deployment for deployment in history.history_of(view, stack) if deployment.number <= target.number]
+    changes = {}
+    for name, change in target.changes.items():
+        service = view.service_named(name)
+        changes[name] = without_stop(earlier, view.revisions_of(service.id) if service else (), change)
+    return replace(target, changes=changes)
 
 
 def _without(view: View, target: StackTarget, left_out: Collection[str]) -> StackTarget:
@@ -243,9 +251,6 @@ def _with_old_changes(steps: Sequence[RollbackStep], target: StackTarget) -> Ite
         change = target.changes[step.name]
         if step.outcome not in ("restored", "created") or not change.had_manual_change or change.before is None:
             yield step
-        elif is_replicated(change.before) and not replicas_of(change.before) and step.starts_tasks:
-            remedy = f"shoal service scale {step.name}={replicas_of(change.after or change.before) or 1}"
-            yield replace(step, warnings=(*step.warnings, "it had been scaled to 0 by hand"), remedy=remedy)
         else:
             warning = f"it gets back a hotfix or another change by hand; see `shoal service history {step.name}`"
             yield replace(step, warnings=(*step.warnings, warning))
