@@ -33,3 +33,20 @@ def test_a_deployment_names_an_emptied_folder_and_its_remedy_works(images, swarm
     assert ((folder / CODE_FILE).read_text(), (folder / "upload").exists()) == ("code", is_written_to)
     (folder / CODE_FILE).unlink()
     assert "change one of them" in swarm.shoal("deploy")
+
+
+def test_a_file_that_a_service_has_deleted_stays_deleted(images, swarm, tmp_path, monkeypatch):
+    """An installer removes itself, and must not be offered to visitors again."""
+    enter_checkout(tmp_path / "ann", "first", monkeypatch)
+    Path("app", "install.php").write_text("installer")
+    swarm.shoal("deploy")
+    (host,) = swarm.places("shop_web")
+    installer = host.path_of(str(tmp_path / "ann" / "app")) / "install.php"
+    installer.unlink()
+    for code in ("first", "second"):
+        Path("app", CODE_FILE).write_text(code)
+        swarm.shoal("deploy")
+        assert not installer.exists()
+    choose("project")
+    swarm.shoal("deploy")
+    assert installer.exists()
