@@ -22,28 +22,36 @@ pytestmark = pytest.mark.root
         ("0.0.0.0", ("10.0.1.5/24",), "10.0.1.5"),
         ("127.0.0.1", ("10.0.1.5/24",), "10.0.1.5"),
         ("0.0.0.0", (), "127.0.0.2"),
+        ("::1", ("10.0.1.5/24",), "100::2"),
+        ("::", (), "100::2"),
+        ("::1", ("10.0.1.5/24", "fd00::5/64"), "fd00::5"),
     ],
 )
 def test_the_address_of_a_forwarded_client(listens_at, addresses, client):
-    assert client_of("postgres:17", listens_at, addresses) == client
+    assert client_of(listens_at, addresses) == client
 
 
-def test_no_database_gets_a_client_on_the_loopback_of_ipv6():
-    assert client_of("node:22", "::1", ("10.0.1.5/24",)) == "::1"
-    with pytest.raises(Conflict, match="over IPv4"):
-        client_of("postgres:17@sha256:" + "a" * 64, "::1", ("10.0.1.5/24",))
+def test_a_closed_port_is_named():
+    with pytest.raises(Conflict, match="nothing listens on TCP port 80 in db"):
+        client_of("::1", (), port=80)
 
 
-def client_of(image, listens_at, addresses):
+def client_of(listens_at, addresses, port=5432):
     def serve():
         namespace.enter_new()
-        subprocess.run(["sh", "-ec", "ip link set lo up; ip address add 10.0.1.5/24 dev lo"], check=True)
+        steps = ["ip link set lo up", *(f"ip address add {address} dev lo" for address in addresses)]
+        subprocess.run(["sh", "-ec", "; ".join(steps)], check=True)
         state = SimpleNamespace(pid=f"{os.getpid()}/task/{threading.get_native_id()}")
-        container = SimpleNamespace(state=state, config=SimpleNamespace(addresses=addresses, name="db", image=image))
+        container = SimpleNamespace(state=state, config=SimpleNamespace(addresses=addresses, name="db"))
         family = socket.AF_INET6 if ":" in listens_at else socket.AF_INET
-        with socket.create_server((listens_at, 5432), family=family) as server, _connect(container, 5432):
-            connection, (address, *_) = server.accept()
-            connection.close()
+        with socket.create_server((listens_at, 5432), family=family) as server:
+            # the second connection finds what the first has set up
+            for _ in range(2):
+                with _connect(container, port) as client:
+                    connection, (address, *_) = server.accept()
+                    with connection:
+                        connection.sendall(b"hello")
+                    assert client.recv(5) == b"hello"
         return address
 
     with ThreadPoolExecutor(1) as thread:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import socket
+import struct
 from contextlib import suppress
 from pathlib import Path
 
-from shoal.core.services.database_images import is_server_image
 from shoal.engine.streams.execs import check_runs
 from shoal.errors import Conflict
 from shoal.lib.system_calls import setns
@@ -19,6 +20,11 @@ CONNECT_SECONDS = 5.0
 READ_BYTES = 1 << 16
 # for a container without an address of its own
 OTHER_LOOPBACK = "127.0.0.2"
+# IPv6 has no second address for loopback. This one is of the block that RFC 6666 reserves, so no real host has it.
+OTHER_IPV6_LOOPBACK = "100::2"
+_SIOCADDRT, _RTN_LOCAL, _RTF_LOCAL, _IP_FREEBIND = 0x890B, 2, 0x80000000, 15
+# struct in6_rtmsg: destination, source, gateway, type, the lengths of both prefixes, metric, info, flags, interface
+_ROUTE = struct.Struct("16s16s16sIHHILIi")
 
 
 class PortStream:
@@ -60,25 +66,45 @@ def _connect(container: Container, port: int) -> socket.socket:
         setns(namespace.fileno())
         for source, address in _ways_in(container):
             try:
-                return socket.create_connection((address, port), CONNECT_SECONDS, (source, 0))
+                return _connect_from(source, address, port)
             except TimeoutError:
                 # a later way might make the client look local
                 raise Conflict(f"TCP port {port} in {container.config.name} accepts no connection in time") from None
             except OSError:
                 continue
-    over = " over IPv4" if is_server_image(container.config.image) else ""
-    raise Conflict(f"nothing listens on TCP port {port}{over} in {container.config.name}")
+    raise Conflict(f"nothing listens on TCP port {port} in {container.config.name}")
+
+
+def _connect_from(source: str, address: str, port: int) -> socket.socket:
+    client = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
+    try:
+        if source == OTHER_IPV6_LOOPBACK:
+            _make_local(client, source)
+        client.settimeout(CONNECT_SECONDS)
+        client.bind((source, 0))
+        client.connect((address, port))
+    except OSError:
+        client.close()
+        raise
+    return client
+
+
+def _make_local(client: socket.socket, address: str) -> None:
+    """Let a socket use an address that only a route leads to. A real one would make programs ask DNS for IPv6."""
+    packed = socket.inet_pton(socket.AF_INET6, address)
+    route = _ROUTE.pack(packed, b"", b"", _RTN_LOCAL, 128, 0, 0, 0, _RTF_LOCAL, socket.if_nametoindex("lo"))
+    with suppress(FileExistsError):
+        fcntl.ioctl(client, _SIOCADDRT, route)
+    client.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
 
 
 def _ways_in(container: Container) -> list[tuple[str, str]]:
     """Return the source and the destination of each attempt.
 
     Databases let in clients at 127.0.0.1 and ::1 without a password, and every user of a laptop reaches a forwarded
-    port. So the client has the container's own address, even for a server that listens only on loopback. IPv6 has no
-    second address for loopback, so only a program that is no known database gets a client at ::1.
+    port. So the client has the container's own address, even for a server that listens only on loopback.
     """
     own = [address.partition("/")[0] for address in container.config.addresses]
     ipv4 = next((address for address in own if ":" not in address), OTHER_LOOPBACK)
-    ipv6 = next((address for address in own if ":" in address), "::1")
-    ways = [*((address, address) for address in own), (ipv4, "127.0.0.1"), (ipv6, "::1")]
-    return [way for way in ways if way[0] != "::1" or not is_server_image(container.config.image)]
+    ipv6 = next((address for address in own if ":" in address), OTHER_IPV6_LOOPBACK)
+    return [*((address, address) for address in own), (ipv4, "127.0.0.1"), (ipv6, "::1")]
