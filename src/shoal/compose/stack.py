@@ -24,7 +24,7 @@ from shoal.compose.converting.surprises import warn_of_surprises
 from shoal.compose.file_choices import file_choices
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Position
-from shoal.compose.loading.encryption import STILL_ENCRYPTED, encrypted_values, is_encrypted
+from shoal.compose.loading.encryption import STILL_ENCRYPTED, encrypted_values
 from shoal.compose.loading.environment import ReadFile
 from shoal.compose.loading.paths import check_is_linux_path
 from shoal.compose.loading.project import Project
@@ -34,6 +34,7 @@ from shoal.compose.places import Places
 from shoal.compose.problems import Problems
 from shoal.errors import NotFound
 from shoal.language.port_addresses import PortKey
+from shoal.language.sops import is_encrypted
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
 from shoal.lib.user_text import lenient_text

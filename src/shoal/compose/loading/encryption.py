@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from shoal.compose.loading.cursor import Cursor
+from shoal.language.sops import is_encrypted
 
-_CIPHERTEXT = re.compile(r"ENC\[AES256_GCM,data:[^,]*,iv:")
 # a variable that SOPS adds to an env file; no program reads it
 SOPS_CHECKSUM = "sops_mac"
 STILL_ENCRYPTED = (
     "is still encrypted by SOPS; decrypt its file first, "
     "or pass its values as variables: sops exec-env FILE 'shoal stack deploy STACK'"
 )
-
-
-def is_encrypted(text: str) -> bool:
-    return _CIPHERTEXT.search(text) is not None
 
 
 def encrypted_values(cursor: Cursor) -> Iterator[Cursor]:

@@ -6,11 +6,12 @@ from collections.abc import Callable, Mapping
 
 from shoal.compose.loading.cursor import Cursor
 from shoal.compose.loading.documents import Map
-from shoal.compose.loading.encryption import SOPS_CHECKSUM, STILL_ENCRYPTED, is_encrypted
+from shoal.compose.loading.encryption import SOPS_CHECKSUM, STILL_ENCRYPTED
 from shoal.compose.loading.env_files import parse_env_file, parse_raw_env_file
 from shoal.compose.loading.inputs import Inputs
 from shoal.compose.problems import Problems
 from shoal.errors import NotFound, ShoalError
+from shoal.language.sops import is_encrypted
 from shoal.lib.user_text import decode_text
 from shoal.model.stacks.effects import Effect
 

@@ -10,10 +10,10 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
-from shoal.compose.loading.encryption import is_encrypted
 from shoal.compose.loading.env_files import assignments_of, parse_env_file
 from shoal.compose.loading.interpolation import Variables
 from shoal.errors import InvalidArgument
+from shoal.language.sops import is_encrypted
 from shoal.model.stacks.effects import Effect
 from shoal.model.variables import StoredVariables
 

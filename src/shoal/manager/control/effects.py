@@ -35,6 +35,7 @@ from shoal.core.services.payload_versions import data_by_version
 from shoal.errors import Conflict
 from shoal.language.file_archive import PROJECT_FILE_LABEL
 from shoal.language.stack_labels import NAMESPACE_LABEL, RUN_COPY_LABEL
+from shoal.manager.control.ciphertext import ciphertext_effects
 from shoal.manager.control.service_payloads import uses_of
 from shoal.model.actions import Action
 from shoal.model.containers.project_files import sent_files
@@ -68,6 +69,7 @@ def effects_of_deployment(
         *with_unwritten(before, compare(live, wanted, known)),
         *left_password_effects(live, wanted, _passwords_of_data(before, known.written)),
         *unsavable_effects(before, after, live, wanted),
+        *ciphertext_effects(before, after, live.specs.values(), wanted.specs.values()),
         *_effects_on_rollback(before, stack, live, wanted),
     ]
 

@@ -35,7 +35,6 @@ from shoal.cli.windows import local_path
 from shoal.compose.converting.folders import bind_mounts
 from shoal.compose.converting.read_files import looks_written, may_be_only_read
 from shoal.compose.file_choices import KEY, SEND
-from shoal.compose.loading.encryption import is_encrypted
 from shoal.compose.loading.project import Project
 from shoal.compose.stack import Stack
 from shoal.core.losses.generated import is_leftover
@@ -47,6 +46,7 @@ from shoal.core.validation.payload import MAX_SECRET_BYTES
 from shoal.language.file_archive import ARCHIVE_UID, PROJECT_FILE_LABEL, Entry, pack
 from shoal.language.golang_json import decode_body
 from shoal.language.host_paths import is_within
+from shoal.language.sops import is_encrypted
 from shoal.language.stack_labels import NAMESPACE_LABEL
 from shoal.lib.json_types import Json
 from shoal.lib.user_text import lenient_text
