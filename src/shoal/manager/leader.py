@@ -31,7 +31,7 @@ from shoal.manager.loops import reconcilers as loops
 from shoal.manager.loops.cron import cron
 from shoal.manager.loops.floating_address import FloatingAddress
 from shoal.manager.loops.network_keys import network_keys
-from shoal.manager.loops.one_offs import OneOffs, run_copies_loop
+from shoal.manager.loops.one_offs import OneOffs
 from shoal.manager.migrations import migrations
 from shoal.manager.rebalance import rebalancer
 from shoal.manager.reconciler import Reconciler, ReconcileResult, all_at_once
@@ -164,8 +164,7 @@ class Leader:
             network_keys(store, store.clock),
             late_payloads(store, store.clock),
             cron(store, clock),
-            self.one_offs.loop,
-            run_copies_loop(store),
+            *self.one_offs.loops,
             deployments(store, self.sites, ids.new),
             rebalancer(store, store.clock, ids.new),
             CertificateLoop(store, clock, orders).loop,

@@ -26,7 +26,7 @@ class OneOffs:
     def __init__(self, store: Store) -> None:
         self._clock = store.clock
         self._expires_ns: dict[str, int] = {}
-        self.loop = Reconciler(
+        tasks_loop = Reconciler(
             "one-off tasks",
             store,
             store.clock,
@@ -36,6 +36,7 @@ class OneOffs:
             all_keys=lambda view: [each.id for each in view.services() if may_hold(ONE_OFF.is_set, each.spec.labels)],
             plan=each_key(self._plan),
         )
+        self.loops = (tasks_loop, _run_copies_loop(store))
 
     def renew(self, service_id: str) -> None:
         if service_id in self._expires_ns:
@@ -55,7 +56,7 @@ class OneOffs:
         return ReconcileResult(actions=[Remove(kind="service", id=service_id)], why=[f"{service.spec.name}: is over"])
 
 
-def run_copies_loop(store: Store) -> Reconciler:
+def _run_copies_loop(store: Store) -> Reconciler:
     """Remove what `stack run` has made of changed secrets and configs, once no task has it."""
     return Reconciler(
         "copies for one-off tasks",
