@@ -30,7 +30,7 @@ def write(release, text, settings, sections):
 
 
 def accept_flag(swarm):
-    return re.search(r"--accept still-encrypted:\S+", swarm.shoal(DEPLOY, fails=True))[0]
+    return re.search(r"--accept input-is-lacking:\S+", swarm.shoal(DEPLOY, fails=True))[0]
 
 
 @pytest.mark.parametrize("way", WAYS)

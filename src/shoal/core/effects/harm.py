@@ -35,7 +35,6 @@ _TABLE: tuple[tuple[tuple[Kind, ...], set[Evidence], Level], ...] = (
     ((Kind.OTHER_PROGRAM_ON_DATA,), {Evidence.SAME_DATA_FORMAT}, _PLAIN),
     ((Kind.OTHER_PROGRAM_ON_DATA,), {Evidence.EARLIER}, _HARMFUL),
     # values
-    ((Kind.STILL_ENCRYPTED,), set(), _HARMFUL),
     ((Kind.SECRET_CHANGES,), {Evidence.EARLIER}, _HARMFUL),
     ((Kind.CONFIG_CHANGES,), {Evidence.SET_BY_HAND}, _HARMFUL),
     (_PAYLOADS, {Evidence.OF_OTHER_STACK}, _HARMFUL),

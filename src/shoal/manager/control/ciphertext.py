@@ -41,7 +41,8 @@ def ciphertext_effects(
     accepted = dict(_encrypted_files(had))
     for title in sorted({arriving[path] for path in arriving.keys() - accepted.keys()}):
         yield Effect(
-            kind=Kind.STILL_ENCRYPTED,
+            # the command of 0.9 would take a new kind for harmless
+            kind=Kind.INPUT_IS_LACKING,
             text=f"{title} would reach its service as the ciphertext of SOPS",
             remedy="decrypt it first, or accept this once if the service does that",
             names=(title,),

@@ -59,11 +59,9 @@ class Kind(StrEnum):
     COMPARISON_FAILS = "comparison-fails"
     SECRET_CHANGES = "secret-changes"  # noqa: S105
     CONFIG_CHANGES = "config-changes"
-    # a file has the ciphertext of SOPS, and the live release had none at its path
-    STILL_ENCRYPTED = "still-encrypted"
     # a rollback is one too
     CHANGE_BY_HAND_GOES = "change-by-hand-goes"
-    # the live release had a file, a value or a choice that this checkout lacks
+    # the live release had a file, a value or a choice that this checkout lacks; or it has a file only encrypted
     INPUT_IS_LACKING = "input-is-lacking"
     COMMITS_GO = "commits-go"
 
