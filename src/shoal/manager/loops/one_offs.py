@@ -26,7 +26,7 @@ class OneOffs:
     def __init__(self, store: Store) -> None:
         self._clock = store.clock
         self._expires_ns: dict[str, int] = {}
-        tasks_loop = Reconciler(
+        self.loop = Reconciler(
             "one-off tasks",
             store,
             store.clock,
@@ -36,7 +36,7 @@ class OneOffs:
             all_keys=lambda view: [each.id for each in view.services() if may_hold(ONE_OFF.is_set, each.spec.labels)],
             plan=each_key(self._plan),
         )
-        self.loops = (tasks_loop, _run_copies_loop(store))
+        self.loops = (self.loop, _run_copies_loop(store))
 
     def renew(self, service_id: str) -> None:
         if service_id in self._expires_ns:
