@@ -121,10 +121,11 @@ def test_a_member_whose_host_was_down_does_not_hold_up_the_verdict(swarm, comman
     assert "has no verdict" not in verdict(swarm.shoal(f"{command} --timeout 120s", fails=None))
 
 
-def test_going_back_to_a_stopped_worker_says_so(swarm):
+def test_an_undo_names_a_stopped_worker_and_a_rollback_starts_it(swarm):
     deploy(swarm, worker=service(1, deploy={"update_config": {"monitor": "1s"}}))
     swarm.shoal("stop worker")
     printed = deploy(swarm, worker=service(2, "crash:0.1", deploy={"update_config": {"monitor": "1s"}}), fails=True)
     assert ("`shoal start shop_worker`" in printed, "production loses" in printed) == (True, False)
     deploy(swarm, worker=service(3))
-    assert "`shoal service scale shop_worker=1`" in verdict(swarm.shoal("rollback", fails=True))
+    swarm.shoal("rollback")
+    assert releases_of(swarm, "worker") == [1]
