@@ -169,7 +169,7 @@ class Leader:
             network_keys(store, store.clock),
             late_payloads(store, store.clock),
             cron(store, clock),
-            self.one_offs.loop,
+            *self.one_offs.loops,
             deployments(store, self.sites, ids.new),
             rebalancer(store, store.clock, ids.new),
             CertificateLoop(store, clock, orders).loop,

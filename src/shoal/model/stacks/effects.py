@@ -61,7 +61,7 @@ class Kind(StrEnum):
     CONFIG_CHANGES = "config-changes"
     # a rollback is one too
     CHANGE_BY_HAND_GOES = "change-by-hand-goes"
-    # the live release had a file, a value or a choice that this checkout lacks
+    # the live release had a file, a value or a choice that this checkout lacks; or it has a file only encrypted
     INPUT_IS_LACKING = "input-is-lacking"
     COMMITS_GO = "commits-go"
 
