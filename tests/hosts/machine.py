@@ -147,6 +147,11 @@ class Machine:
         """Return the port of this machine's loopback that leads to one of the guest."""
         return self._forwards[port]
 
+    def offer(self, port: int) -> None:
+        """Let a port of the guest's loopback lead to the same one of this machine, until the guest reboots."""
+        forward = f"{port}:127.0.0.1:{port}"
+        subprocess.run([*self._ssh(), "-O", "forward", "-R", forward, "guest"], check=True)
+
     def _wait_for_answer(self, command: str) -> None:
         deadline = time.monotonic() + BOOT_SECONDS
         while True:
@@ -270,11 +275,13 @@ def on_both(machines: tuple[Machine, Machine], work: Callable[[Machine], object]
 
 
 @contextlib.contextmanager
-def two_on_a_wire(images: tuple[Image, Image], ports: tuple[int, ...]) -> Iterator[tuple[Machine, Machine]]:
+def two_on_a_wire(
+    images: tuple[Image, Image], ports: tuple[int, ...], second_disk: Path | None = None
+) -> Iterator[tuple[Machine, Machine]]:
     """Boot two machines whose eth1 are joined, with the addresses 192.0.2.1 and 192.0.2.2."""
     (port,) = free_ports(1)
-    one = Machine(images[0], "one", ports, f"listen=127.0.0.1:{port}")
-    two = Machine(images[1], "two", ports, f"connect=127.0.0.1:{port}")
+    one = Machine(images[0], "one", ports, f"listen=127.0.0.1:{port}", second_disk=second_disk)
+    two = Machine(images[1], "two", ports, f"connect=127.0.0.1:{port}", second_disk=second_disk)
 
     def boot(machine: Machine) -> None:
         if machine is two:
