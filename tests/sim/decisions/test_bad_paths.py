@@ -432,3 +432,26 @@ def test_an_update_replaces_the_replica_that_is_cut_off_before_the_one_that_serv
         swarm.pass_seconds(0.2)
         assert set(swarm.places("web")) - {swarm.hosts[far_end]}
     assert swarm.get("/services/web")["UpdateStatus"]["State"] == "completed"
+
+
+@pytest.mark.parametrize("storage", ["", "--mount src=files,dst=/data,volume-driver=disk"])
+@pytest.mark.parametrize("flags", ["--network back", "-p 9000:80"])
+def test_an_update_takes_no_task_to_an_end_of_a_broken_link(swarm, flags, storage):
+    """Its clients may be at the other end: a proxy, or visitors who enter there."""
+    swarm.start("proxy", "--network back --constraint node.hostname==h2")
+    home = swarm.start("app", f"{flags} {storage} --constraint node.hostname==h4")
+    swarm.start("db", "--network back --constraint node.hostname==h3")
+    for name in ("cache", "worker"):
+        swarm.start(name, "--constraint node.hostname==h4")
+    swarm.break_pair("h2", "h3")
+    swarm.pass_seconds(8)
+    swarm.shoal("service update --force --constraint-rm node.hostname==h4 app")
+    assert swarm.places("app") == [home]
+
+
+def test_an_update_takes_a_task_to_an_end_of_a_broken_link_if_it_must(swarm):
+    swarm.start("app", "-p 9000:80 --constraint node.hostname==h4")
+    swarm.break_pair("h2", "h3")
+    swarm.pass_seconds(8)
+    swarm.shoal("service update --constraint-rm node.hostname==h4 --constraint-add node.hostname==h3 app")
+    assert swarm.places("app") == [swarm.hosts["h3"]]

@@ -52,6 +52,7 @@ class CutOffs:
     """How badly tasks are cut off in one state of the swarm: 0 if they aren't, else see `model/status/paths.py`.
 
     Attributes:
+        end_ids: the nodes at an end of a failing path.
         of_tasks: by the ids of the serving tasks that are cut off.
     """
 
@@ -65,15 +66,15 @@ class CutOffs:
             # a connection needs both directions, so one end's report counts for the other end too
             self._unreachable_ids[start.id, path.is_encrypted].add(end.id)
             self._unreachable_ids[end.id, path.is_encrypted].add(start.id)
-        self._node_ids = {node_id for node_id, _ in self._unreachable_ids}
-        service_ids = {task.service_id for node_id in self._node_ids for task in view.tasks_of_node(node_id)}
+        self.end_ids = {node_id for node_id, _ in self._unreachable_ids}
+        service_ids = {task.service_id for node_id in self.end_ids for task in view.tasks_of_node(node_id)}
         services = list(filter(None, map(view.service, service_ids)))
         # Every node reaches a task that is at no end of a failing path, so nobody is cut off from its service. That
         # rules out the large services, which matters because the leader asks after every change.
         self._at_risk = [
             (service, _serving_tasks(view, service))
             for service in services
-            if not surely_serves_outside(view, service, self._node_ids)
+            if not surely_serves_outside(view, service, self.end_ids)
         ]
         self._at_risk_by_network = _by_network(self._at_risk)
         self.of_tasks: dict[str, int] = {}
@@ -84,7 +85,7 @@ class CutOffs:
 
     def worst_nodes_for(self, spec: ServiceSpec) -> set[str]:
         """Return the nodes on which a new task would be cut off most badly."""
-        by_node = {node_id: self._of_spec(spec, node_id) for node_id in self._node_ids}
+        by_node = {node_id: self._of_spec(spec, node_id) for node_id in self.end_ids}
         worst = max(by_node.values(), default=0)
         return {node_id for node_id, cut_off in by_node.items() if cut_off and cut_off == worst}
 
@@ -102,7 +103,7 @@ class CutOffs:
 
     def _find_cut_off_tasks(self, services: list[Service]) -> None:
         serving = (task for service in services for task in _serving_tasks(self._view, service))
-        at_ends = [task for task in serving if task.node_id in self._node_ids]
+        at_ends = [task for task in serving if task.node_id in self.end_ids]
         for _ in range(MAX_HOPS):
             before, self.of_tasks = self.of_tasks, self._one_hop_further(at_ends)
             if self.of_tasks == before:

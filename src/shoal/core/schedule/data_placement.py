@@ -51,6 +51,7 @@ from shoal.core.placement.place import explain, reasons_against
 from shoal.core.placement.requests import avoided_nodes, request_for
 from shoal.core.schedule.plan import (
     ASSIGNED_MESSAGE,
+    avoiding_broken_links,
     keep_pending,
     nodes_out_of_reach,
     place_on_connected_nodes,
@@ -451,7 +452,7 @@ class DataPlacement:
                 self._hold(task, new_wait(WaitKind.UNDEFINED_VOLUME, name))
                 return ""
         request = request_for(task, self._view.revision_of(task), service)
-        avoidance = self._failing_nodes.avoidance_of(task)
+        avoidance = avoiding_broken_links(self._failing_nodes.avoidance_of(task), self._view, self._cut_offs(), task)
         cut_off_ids = nodes_out_of_reach(self._view, self._cut_offs(), task) if message == ASSIGNED_MESSAGE else set()
         found = place_on_connected_nodes(request, 1, infos, avoidance, cut_off_ids)
         if not found.node_ids:

@@ -55,8 +55,9 @@ def plan_placement(
         found = confirm(request, task.node_id, infos)
         patches.append(placement_patch(task, found, CONFIRMED_MESSAGE, now_ns))
     cut_offs = CutOffs(view)
-    for (_, _, avoidance), members in groups.items():
+    for (_, _, after_failures), members in groups.items():
         members.sort(key=lambda task: (task.slot, task.id))
+        avoidance = avoiding_broken_links(after_failures, view, cut_offs, members[0])
         service = view.service(members[0].service_id)
         request = request_for(members[0], view.revision_of(members[0]), service)
         cut_off_ids = cut_offs.worst_nodes_for(view.revision_of(members[0]).spec)
@@ -76,6 +77,17 @@ def plan_placement(
         placements |= successors.distribute(others, found, request, barred_ids)
         patches += (placement_patch(task, placements[task.id], ASSIGNED_MESSAGE, now_ns) for task in members)
     return [patch for patch in patches if patch is not None]
+
+
+def avoiding_broken_links(avoidance: Avoidance, view: SwarmView, cut_offs: CutOffs, task: Task) -> Avoidance:
+    """Let an update take a service to no further end of a broken link, since its clients may be at the other end."""
+    if not cut_offs.end_ids:
+        return avoidance
+    running = [each for each in view.tasks_of_service(task.service_id) if each.status.state == TaskState.RUNNING]
+    if all(each.spec_version == task.spec_version for each in running):
+        return avoidance
+    further_ids = cut_offs.end_ids - {each.node_id for each in running}
+    return replace(avoidance, blamed_ids=avoidance.blamed_ids | further_ids)
 
 
 def nodes_out_of_reach(view: SwarmView, cut_offs: CutOffs, task: Task) -> set[str]:
