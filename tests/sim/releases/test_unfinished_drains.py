@@ -73,3 +73,17 @@ def test_another_one_moves(swarm):
     home, third = fail_a_move_on_a_dead_host(swarm)
     swarm.shoal(f"node drain --wait {home.name}")
     assert swarm.places("db") == [third]
+
+
+def test_a_drain_keeps_replicas_with_data_of_their_own_apart(swarm):
+    home, busy, idle = (host for host in swarm.hosts.values() if host is not swarm.leader)
+    swarm.create("web", f"--replicas 4 --constraint node.hostname=={busy.name}")
+    for other in (busy, idle):
+        swarm.shoal(f"node update --availability pause {other.name}")
+    swarm.create("cache", "--replicas 2 --constraint node.id!=node1 --mount src=cache-{{.Task.Slot}},dst=/data")
+    swarm.until(lambda: swarm.places("cache") == [home, home])
+    for other in (busy, idle):
+        swarm.shoal(f"node update --availability active {other.name}")
+    swarm.until(lambda: len(swarm.places("web")) == 4)
+    swarm.shoal(f"node drain --wait {home.name}")
+    assert set(swarm.places("cache")) == {busy, idle}

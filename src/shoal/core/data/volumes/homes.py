@@ -126,9 +126,9 @@ class Homes:
     def _former_names(self) -> dict[str, str]:
         return former_names(self._view)
 
-    def node_of(self, service: Service) -> str:
-        """Return the node with the data of a service's first slot, or nothing."""
-        binding = self._bound(service, 1, sources_of(service.spec, service.id, 1))
+    def node_of(self, service: Service, slot: int = 1) -> str:
+        """Return the node with the data of a service's slot, or nothing."""
+        binding = self._bound(service, slot, sources_of(service.spec, service.id, slot))
         return binding.node_id if binding is not None else ""
 
     def writers_of(self, source: str) -> list[Service]:

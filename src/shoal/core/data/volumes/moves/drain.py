@@ -8,6 +8,7 @@ stays, and the next attempt prefers a node that hasn't been tried.
 from __future__ import annotations
 
 import contextlib
+from collections import Counter
 from collections.abc import Iterator
 
 from shoal.core.cluster.node_references import node_reference
@@ -107,6 +108,9 @@ def attempt_to_move(
     copies = (each for each in STANDBYS.all(view).values() if each.node_id == node.id)
     standby_ids = {each.standby_id for each in copies if overlap(own, each.sources)}
     with_broken_paths = {end.id for reported in failing_paths(view) for end in (reported.start, reported.end)}
+    # by their data, since the task of a slot that has just moved may have no node yet
+    slots = {task.slot for task in view.tasks_of_service(service.id) if task.is_wanted}
+    replicas = Counter(homes.node_of(service, each) for each in slots)
 
     def rank(target: Node) -> tuple[int | str, ...]:
         load = sum(task.is_wanted for task in view.tasks_of_node(target.id))
@@ -115,6 +119,7 @@ def attempt_to_move(
             target.id in tried,
             target.id not in preferred,
             target.id in with_broken_paths,
+            replicas[target.id],
             target.id not in standby_ids,
             load,
             target.id,
