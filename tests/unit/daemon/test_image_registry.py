@@ -18,6 +18,7 @@ from shoal.errors import NotFound, Unavailable
 from shoal.language.image_reference import parse_reference
 from shoal.lib.clock import ManualClock
 from shoal.model.actions import Create
+from shoal.model.base import replace
 from shoal.model.containers.spec import ContainerSpec, ImagePin, PullOptions
 from shoal.model.containers.swarm_images import SharedImage
 from shoal.model.node_port import Identity
@@ -194,6 +195,15 @@ def test_blobs_come_from_where_they_are(tmp_path):
     answers = asyncio.run(ask(FakeImages(), Remote(theirs), manager_too, (), requests))
     assert answers[0][:2] == (307, f"https://10.0.0.2:2377{path}?redirected=1")
     assert answers[2] == (200, "", b"0123456789"), "a redirected request is not sent on"
+
+
+@pytest.mark.parametrize(("state", "status"), [(NodeState.UNKNOWN, 503), (NodeState.DOWN, 404)])
+def test_an_image_is_worth_asking_for_again_while_its_only_holder_is_expected_back(tmp_path, state, status):
+    theirs = Blobs(tmp_path)
+    nodes = (make_node("m1"), replace(make_node("w1", theirs.image), status=NodeStatus(state=state)))
+    requests = [(MANAGER, f"/v2/{APP}/manifests/{theirs.digest}", 0)]
+    ((answered, _, _),) = asyncio.run(ask(FakeImages(), Remote(theirs), nodes, (), requests))
+    assert answered == status
 
 
 def test_images_for_other_platforms_are_not_offered(tmp_path):

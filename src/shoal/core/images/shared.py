@@ -111,11 +111,16 @@ def can_send_images(node: Node) -> bool:
 
 def holders(nodes: Iterable[Node], digest: str) -> tuple[Node, ...]:
     """Return the nodes that have an image and are ready."""
-    return tuple(
-        node
-        for node in nodes
-        if can_send_images(node) and any(image.digest == digest for image in node.description.images)
-    )
+    return tuple(node for node in nodes if can_send_images(node) and _has_image(node, digest))
+
+
+def is_awaited_from_node(nodes: Iterable[Node], digest: str) -> bool:
+    """Whether a node has an image, and is expected to connect, as after an election."""
+    return any(node.status.state == NodeState.UNKNOWN and _has_image(node, digest) for node in nodes)
+
+
+def _has_image(node: Node, digest: str) -> bool:
+    return any(image.digest == digest for image in node.description.images)
 
 
 def file_images(spec: ServiceSpec) -> dict[str, str]:

@@ -22,7 +22,7 @@ from shoal.core.data.volumes.moves.placement import arriving_services
 from shoal.core.dispatch.prefetch import upcoming_service
 from shoal.core.images.copies import is_asked_for
 from shoal.core.images.lending import names_needed, nodes_to_ask, requested_name
-from shoal.core.images.shared import holders, images_by_digest
+from shoal.core.images.shared import holders, images_by_digest, is_awaited_from_node
 from shoal.core.images.tags import digests_for, find_images
 from shoal.engine.images.formats import OCI_MANIFEST, Blob, Manifest, parse_manifest, sha256
 from shoal.engine.protocol import Images
@@ -227,6 +227,8 @@ class ImageRegistry:
 
     async def _read_elsewhere(self, digest: str) -> bytes:
         failure: ShoalError = NotFound(f"no node of the swarm has {digest} any more")
+        if is_awaited_from_node(self._store.view.find(Node), digest):
+            failure = Unavailable(f"the node that has {digest} has yet to connect")
         for node in self._holders(digest):
             try:
                 return b"".join([chunk async for chunk in self._remote.read_blob(node.id, digest)])
