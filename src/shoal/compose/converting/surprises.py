@@ -12,7 +12,7 @@ from shoal.lib.json_types import Json
 
 SCHEDULE, CRON_ENABLE, CRON_SCHEDULE = "shoal.schedule", "swarm.cronjob.enable", "swarm.cronjob.schedule"
 # an escaped character, a quoted part, or a sign at which Compose ends a command
-_SHELL_PARTS = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|([;&|<>])""", re.DOTALL)
+_SHELL_PARTS = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|([;&|<>]+)""", re.DOTALL)
 
 
 def warn_of_surprises(conversion: Conversion, services: Mapping[str, Fields], specs: Mapping[str, Json]) -> None:
@@ -60,7 +60,8 @@ def _check_shell_signs(conversion: Conversion, command: Cursor) -> None:
     what = f"no shell runs this, so the program gets {(apart or signs)[0][1]} and what follows as arguments"
     if apart:
         with conversion.problems.caught():
-            raise command.error(f"{what}; write [sh, -c, COMMAND], or put the sign in quotes if it is an argument")
+            remedy = "write [sh, -c, COMMAND] with exec before the last program, so that it gets the stop signal"
+            raise command.error(f"{what}; {remedy}, or put the sign in quotes if it is an argument")
     else:
         conversion.warn(command, f"{what}, while Compose drops them; remove them, or write [sh, -c, COMMAND]")
 
