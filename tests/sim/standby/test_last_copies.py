@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from shoal.core.cluster.recovery import RECOVERY_KEY
+from shoal.model.backups import RECOVERIES, Recovery
 from shoal.model.containers.volume import VolumeRequest
 from tests.sim.standby.copied import ONLY_AT_HOME, Copied
 from tests.unit.volumes.swarm import spec_of
@@ -46,6 +48,23 @@ def test_the_copy_of_a_dead_host_is_offered_instead(swarm, copied, loss):
         swarm.pass_seconds(10)
     assert "shoal node failover" in swarm.shoal("volume restore --node h3 data", fails=True)
     assert "shoal node failover" in swarm.shoal("swarm update --standby=false", fails=True)
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+@pytest.mark.parametrize("has_holder", [False, True])
+def test_a_restored_swarm_insists_only_on_a_copy_that_is_still_there(swarm, copied, is_restored, has_holder):
+    holder = copied.standby
+    copied.lose_home()
+    if not has_holder:
+        holder.power_off()
+        swarm.pass_seconds(30)
+    if is_restored:
+        swarm.apply(RECOVERIES.put(swarm.store.view, RECOVERY_KEY, Recovery(swarm_id="new")))
+    (target, *_) = (host.name for host in swarm.hosts.values() if host not in (copied.home, holder, swarm.leader))
+    is_refused = has_holder or not is_restored
+    said = swarm.shoal(f"volume restore --node {target} data", fails=is_refused)
+    assert ("may be newer than any backup" in said) is is_refused
+    assert is_refused or swarm.hosts[target].volumes.rows["data"] == [1]
 
 
 def test_the_copy_of_a_volume_that_has_vanished_is_offered_and_then_kept(swarm, copied):

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from shoal.core.cluster.recovery import holds_backups
 from shoal.core.data.backups import restores
 from shoal.core.data.backups.loading import loader_of, saved_and_restored_names
 from shoal.core.data.backups.origins import in_order_of_saving, saving_id
@@ -106,7 +107,7 @@ async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeReq
         secret, snapshots = POOL, as_backups(work, held)
     else:
         holder, target = restores.restore_nodes(view, name, wanted_node)
-        if not request.snapshot and name == replaced:
+        if not request.snapshot and name == replaced and not await _are_copies_gone(work, name):
             check_restore_of_newest_backup(view, name, holder)
         secret = request.repository or repository_for(view, volume)
         snapshots = list(in_order_of_saving(view, await snapshots_in(work, target.id, secret)))
@@ -141,6 +142,11 @@ async def prepare_restore(work: DataWork, volume: str, request: RestoreVolumeReq
         return [*partial, *keeping_notes(work.store.view, overwritten(move))]
 
     return PreparedRestore(plan, warnings_about, snapshots)
+
+
+async def _are_copies_gone(work: DataWork, volume: str) -> bool:
+    """A restored state still lists the standby copies of the old hosts, so only those count that a node shows."""
+    return holds_backups(work.store.view) and not await snapshots_in_pools(work, volume)
 
 
 async def find_in_pools(
