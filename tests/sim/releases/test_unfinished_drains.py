@@ -14,6 +14,11 @@ def failures(swarm):
     return [each.text for each in swarm.findings() if each.cause == "failed-move"]
 
 
+def attempts(check):
+    """A standby node is checked too, without a move."""
+    return sum(bool(call.args[0].move_id) for call in check.call_args_list)
+
+
 @pytest.mark.parametrize("image", ["app:2", "busybox"], ids=["another image", "the one that runs"])
 def test_a_drain_goes_on_when_a_missing_image_is_corrected(swarm, image):
     home = swarm.database()
@@ -22,7 +27,7 @@ def test_a_drain_goes_on_when_a_missing_image_is_corrected(swarm, image):
     with mock.patch.object(Daemon, "_check_target", side_effect=NotFound("No such image")) as check:
         swarm.shoal(f"node update --availability drain {home.name}")
         swarm.pass_seconds(120)
-    assert (check.call_count, len(failures(swarm))) == (1, 1)
+    assert (attempts(check), len(failures(swarm))) == (1, 1)
     swarm.shoal(f"service update -d --no-resolve-image --image {image} db")
     swarm.until(lambda: swarm.places("db") not in ([], [home]), 60)
     swarm.has_rows()
@@ -35,7 +40,7 @@ def test_an_update_that_removes_no_cause_gives_one_more_attempt(swarm):
         swarm.pass_seconds(20)
         swarm.shoal("service update -d --force db")
         swarm.pass_seconds(200)
-    assert (check.call_count, swarm.places("db")) == (2, [home])
+    assert (attempts(check), swarm.places("db")) == (2, [home])
 
 
 def fail_a_move_on_a_dead_host(swarm):
