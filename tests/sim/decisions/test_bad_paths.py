@@ -455,3 +455,16 @@ def test_an_update_takes_a_task_to_an_end_of_a_broken_link_if_it_must(swarm):
     swarm.pass_seconds(8)
     swarm.shoal("service update --constraint-rm node.hostname==h4 --constraint-add node.hostname==h3 app")
     assert swarm.places("app") == [swarm.hosts["h3"]]
+
+
+@pytest.mark.parametrize("is_broken", [True, False])
+def test_a_new_volume_joins_the_data_of_its_stack_unless_that_is_at_an_end_of_a_broken_link(swarm, is_broken):
+    in_stack = "--network back --label com.docker.stack.namespace=shop"
+    swarm.start("proxy", "--network back --constraint node.hostname==h2")
+    home = swarm.start("app", f"{in_stack} --constraint node.hostname==h4")
+    with_data = swarm.start("db", f"{in_stack} --mount src=rows,dst=/data --constraint node.hostname==h3")
+    if is_broken:
+        swarm.break_pair("h2", "h3")
+    swarm.pass_seconds(8)
+    swarm.shoal("service update --mount-add src=uploads,dst=/data --constraint-rm node.hostname==h4 app")
+    assert swarm.places("app") in ([[home], [swarm.hosts["h1"]]] if is_broken else [[with_data]])

@@ -52,6 +52,7 @@ from shoal.core.placement.requests import avoided_nodes, request_for
 from shoal.core.schedule.plan import (
     ASSIGNED_MESSAGE,
     avoiding_broken_links,
+    further_link_ends,
     keep_pending,
     nodes_out_of_reach,
     place_on_connected_nodes,
@@ -279,7 +280,9 @@ class DataPlacement:
         if node_id in infos:
             return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
         unwanted_ids = avoided_nodes(task) | nodes_out_of_reach(self._view, self._cut_offs(), task)
-        for node_id in (*self._nodes_with_disks(task), *self._companions.preferred_nodes(service)):
+        link_end_ids = further_link_ends(self._view, self._cut_offs(), task)
+        near_stack = [each for each in self._companions.preferred_nodes(service) if each not in link_end_ids]
+        for node_id in (*self._nodes_with_disks(task), *near_stack):
             if node_id in infos and node_id not in unwanted_ids and not first_failure(request, infos[node_id]):
                 return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
         return self._place(task, service, infos, ASSIGNED_MESSAGE, left)
