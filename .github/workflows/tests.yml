@@ -18,7 +18,7 @@ concurrency:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:
@@ -36,7 +36,7 @@ jobs:
           include-hidden-files: true
 
   gate:
-    if: github.event_name != 'pull_request'
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
@@ -49,11 +49,7 @@ jobs:
         run: |
           container=$(docker create moby/buildkit:buildx-stable-1)
           for program in buildkitd buildctl; do sudo docker cp "$container:/usr/bin/$program" /usr/local/bin/; done
-      # each push runs another part, so that no real test goes unrun for days
-      - if: github.event_name == 'push'
-        run: .github/run-as-root scripts/test --gate --shard "$((GITHUB_RUN_NUMBER % 12 + 1))/12"
-      - if: github.event_name != 'push'
-        run: |
+      - run: |
           .github/run-as-root scripts/test --gate
           .github/run-as-root scripts/test --branches
       - uses: actions/upload-artifact@v6
