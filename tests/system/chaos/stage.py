@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -34,6 +34,7 @@ from tests.system.releases import source_of
 HERE = Path(__file__).parent
 # while this file exists, the racing clients work
 CLIENTS_SWITCH = "clients-race"
+SPARSE_DISK_BYTES = 8 << 30
 
 
 @dataclass(frozen=True)
@@ -71,10 +72,26 @@ class Stage:
         self.visitor.communicate(timeout=6 * visitor.PATIENCE_SECONDS)
 
 
+def mount_memory_disk(data_root: Path) -> None:
+    """Such a disk is much faster on a busy machine."""
+    kernel.run("mount", "-t", "tmpfs", "-o", "size=3g,mode=711", "disk", str(data_root))
+
+
+def mount_sparse_disk(data_root: Path) -> None:
+    """For nodes with pools: the space that a pool reserves on this disk costs the machine neither memory nor space."""
+    image = data_root.with_name("sparse-disk")
+    with image.open("wb") as file:
+        file.truncate(SPARSE_DISK_BYTES)
+    kernel.run("mkfs.ext4", "-q", "-m", "0", "-O", "^has_journal", str(image))
+    kernel.run("mount", "-o", "loop,nobarrier,noinit_itable", str(image), str(data_root))
+    (data_root / "lost+found").rmdir()
+    data_root.chmod(0o711)
+
+
 @contextlib.contextmanager
-def running_stage(setup: Setup, disks_can_fail: bool = True) -> Iterator[Stage]:
-    """Disks that needn't fail are in memory, which is much faster on a busy machine."""
-    equip = partial(_equip, has_memory_disks=not disks_can_fail)
+def running_stage(setup: Setup, mount_disk: Callable[[Path], None] | None = None) -> Iterator[Stage]:
+    """`mount_disk` gives each node a disk that can't fail, instead of the lab's own."""
+    equip = partial(_equip, mount_disk=mount_disk)
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-drill-")))
         source = source_of(setup.revision, directory) if setup.revision else REPOSITORY / "src"
@@ -86,7 +103,7 @@ def running_stage(setup: Setup, disks_can_fail: bool = True) -> Iterator[Stage]:
             check_out(directory)
         variables["PATH"] = path_with_buildkitd(directory / "bin")
         lab = stack.enter_context(
-            running_lab(setup.managers, setup.workers, variables, etcd=etcd, prepare=equip, has_disks=disks_can_fail)
+            running_lab(setup.managers, setup.workers, variables, etcd=etcd, prepare=equip, has_disks=not mount_disk)
         )
         if etcd is not None:
             stack.enter_context(_taking_orders(etcd, directory / "etcd-order"))
@@ -112,13 +129,14 @@ def _write_files(directory: Path, source: Path) -> None:
     program.chmod(0o755)
 
 
-def _equip(lab: Lab, has_memory_disks: bool) -> None:
+def _equip(lab: Lab, mount_disk: Callable[[Path], None] | None) -> None:
     outside = kernel.enter(lab.name, kernel.BRIDGE_PART)
     # a bridge otherwise takes the lowest hardware address of its ports, which changes when nodes reboot
     kernel.run(*outside, "ip", "link", "set", kernel.BRIDGE, "address", "02:00:00:00:00:01")
-    for node in lab.nodes if has_memory_disks else ():
-        node.data_root.mkdir(parents=True)
-        kernel.run("mount", "-t", "tmpfs", "-o", "size=3g,mode=711", "disk", str(node.data_root))
+    if mount_disk is not None:
+        for node in lab.nodes:
+            node.data_root.mkdir(parents=True)
+            mount_disk(node.data_root)
 
 
 def shell_environment(lab: Lab, directory: Path) -> dict[str, str]:

@@ -13,7 +13,7 @@ import pytest
 
 from shoal.recipes.postgres.records import time_text
 from tests.system.chaos.replicated import DEPLOY, prepare_shop
-from tests.system.chaos.stage import Setup, Stage, running_stage
+from tests.system.chaos.stage import Setup, Stage, mount_sparse_disk, running_stage
 from tests.system.chaos.upgraded_project import UpgradedProject
 from tests.system.chaos.upgraded_uploads import UpgradedUploads
 from tests.system.chaos.witness.evidence import Evidence, Period, Request
@@ -125,7 +125,6 @@ def recipe_database(stage: Stage, source: Path) -> Iterator[None]:
     """Deploy the recipe of an earlier release. Afterwards, restore it from the archive that this release has begun."""
     site = Site(stage.shell)
     stage.shell.command_seconds = PATIENCE_SECONDS
-    site.do("for node in $MANAGERS; do mount -o remount,size=8g $HOSTS/$node/data; done")
     with running_storage(stage.shell):
         site.do(f"""docker secret create archive backups.env; docker load -q -i {recipe_image()}
             docker run --name recipe --network none {BUILT} rm -r /opt/recipe/built /opt/recipe/shoal/recipes/postgres
@@ -156,7 +155,7 @@ def restore_earlier_backups(swarm: Swarm) -> None:
 @needs_recipe_image
 def test_no_row_is_lost_and_no_task_is_replaced(tmp_path: Path) -> None:
     with contextlib.ExitStack() as held:
-        stage = held.enter_context(running_stage(Setup(revision=PREVIOUS, variant="replicated"), disks_can_fail=False))
+        stage = held.enter_context(running_stage(Setup(revision=PREVIOUS, variant="replicated"), mount_sparse_disk))
         swarm = Swarm(stage)
         project = UpgradedProject(swarm.do, stage.shell.directory)
         fill(swarm)
