@@ -91,7 +91,10 @@ def modules_of(given: argparse.Namespace) -> list[str]:
     modules = {str(path) for path in Path(RUNS[given.run].folder).rglob("test_*.py")}
     if given.changed:
         modules &= Dependencies().needed_by(changed_files(given.since))
-    return sorted(filter(MAY_HAVE_TESTS.get(given.run), modules))
+    found = sorted(filter(MAY_HAVE_TESTS.get(given.run), modules))
+    # The gate starts many processes, and each would collect the modules of all shards.
+    number, count = given.shard if given.run == "gate" else (1, 1)
+    return found[number - 1 :: count]
 
 
 def arguments_of(given: argparse.Namespace) -> list[str]:
@@ -134,7 +137,7 @@ def passes_gate(given: argparse.Namespace, further: list[str]) -> bool:
     # a skip then fails, unless `skips.py` expects it
     os.environ["CI"] = "true"
     with tempfile.TemporaryDirectory() as scratch:
-        gate = Gate(modules_of(given), [*arguments_of(given), *further], left_out, Path(scratch))
+        gate = Gate(modules_of(given), further, left_out, Path(scratch))
         return gate.passes(is_first_shard=given.shard[0] == 1)
 
 

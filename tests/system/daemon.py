@@ -31,7 +31,8 @@ from tests.system.stores import current
 from tests.waiting import wait_for
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-START_SECONDS = 30.0
+# the gate starts a dozen daemons at once, on a machine that may be slow
+START_SECONDS = 300.0
 STOP_SECONDS = 30.0
 COMMAND_SECONDS = 90.0
 

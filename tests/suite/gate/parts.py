@@ -130,7 +130,8 @@ class Gate:
         if self._is_interrupted:
             raise KeyboardInterrupt
         path = Path(tempfile.mkdtemp(dir=self._scratch), "junit.xml")
-        code = run_pytest(modules, processes, [*arguments, f"--junitxml={path}"], is_live, variables)
+        needed_processes = min(processes, len(modules))
+        code = run_pytest(modules, needed_processes, [*arguments, f"--junitxml={path}"], is_live, variables)
         outcomes = read_outcomes(path)
         self._parts[part] += outcomes
         if has_failed(code) and not any(outcome.result == "failed" for outcome in outcomes):
