@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from shoal.lab.image import busybox_archive
+from shoal.lab.node import START_SECONDS
 from shoal.lib.disk.trees import remove_tree
 from tests.suite.admission import admitted
 from tests.suite.evidence import watched
@@ -31,8 +32,6 @@ from tests.system.stores import current
 from tests.waiting import wait_for
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-# the gate starts a dozen daemons at once, on a machine that may be slow
-START_SECONDS = 300.0
 STOP_SECONDS = 30.0
 COMMAND_SECONDS = 90.0
 

@@ -20,7 +20,7 @@ from tests.system.chaos.recovery import Recovery
 from tests.system.chaos.replicated import ReplicatedDrill
 from tests.system.chaos.result import Result
 from tests.system.chaos.shell import FUNCTIONS
-from tests.system.chaos.stage import Setup, Stage, mount_memory_disk, running_stage
+from tests.system.chaos.stage import MountDisk, Setup, Stage, running_stage
 from tests.system.chaos.steps import STEPS
 from tests.system.chaos.steps.opening import open_shop
 from tests.system.chaos.witness.evidence import Evidence, Period
@@ -47,10 +47,10 @@ STEPS_PER_SAMPLE = 10
 
 
 def run_drill(
-    setup: Setup, plan: Sequence[str], records: Path, keeps_going: bool = False, disks_can_fail: bool = True
+    setup: Setup, plan: Sequence[str], records: Path, keeps_going: bool = False, mount_disk: MountDisk | None = None
 ) -> Result:
     """Take the steps that `plan` names, or others where they don't apply. Leave script and logs in `records`."""
-    with running_stage(setup, None if disks_can_fail else mount_memory_disk) as stage:
+    with running_stage(setup, mount_disk) as stage:
         drill = {"replicated": ReplicatedDrill, "recipe": RecipeDrill}.get(setup.variant, Drill)(stage)
         try:
             drill.run(plan, keeps_going)

@@ -35,6 +35,8 @@ HERE = Path(__file__).parent
 # while this file exists, the racing clients work
 CLIENTS_SWITCH = "clients-race"
 SPARSE_DISK_BYTES = 8 << 30
+# mounts a disk at the data root of a node
+MountDisk = Callable[[Path], None]
 
 
 @dataclass(frozen=True)
@@ -89,7 +91,7 @@ def mount_sparse_disk(data_root: Path) -> None:
 
 
 @contextlib.contextmanager
-def running_stage(setup: Setup, mount_disk: Callable[[Path], None] | None = None) -> Iterator[Stage]:
+def running_stage(setup: Setup, mount_disk: MountDisk | None = None) -> Iterator[Stage]:
     """`mount_disk` gives each node a disk that can't fail, instead of the lab's own."""
     equip = partial(_equip, mount_disk=mount_disk)
     with contextlib.ExitStack() as stack:
@@ -129,7 +131,7 @@ def _write_files(directory: Path, source: Path) -> None:
     program.chmod(0o755)
 
 
-def _equip(lab: Lab, mount_disk: Callable[[Path], None] | None) -> None:
+def _equip(lab: Lab, mount_disk: MountDisk | None) -> None:
     outside = kernel.enter(lab.name, kernel.BRIDGE_PART)
     # a bridge otherwise takes the lowest hardware address of its ports, which changes when nodes reboot
     kernel.run(*outside, "ip", "link", "set", kernel.BRIDGE, "address", "02:00:00:00:00:01")

@@ -10,14 +10,14 @@ from tests.system.chaos.drill import FAULTS, Result, run_drill
 from tests.system.chaos.project.steps import PROJECT_STEPS
 from tests.system.chaos.replicated import REPLICATED_STEPS
 from tests.system.chaos.sickness import TRIALS
-from tests.system.chaos.stage import Setup
+from tests.system.chaos.stage import MountDisk, Setup, mount_memory_disk
 from tests.system.etcd.server import needs_etcd
 
 pytestmark = pytest.mark.root
 
 
-def passed_drill(setup: Setup, plan: list[str], records: Path, disks_can_fail: bool = True) -> Result:
-    result = run_drill(setup, plan, records, disks_can_fail=disks_can_fail)
+def passed_drill(setup: Setup, plan: list[str], records: Path, mount_disk: MountDisk | None = None) -> Result:
+    result = run_drill(setup, plan, records, mount_disk=mount_disk)
     assert not result.broken, "\n".join([result.script, *result.broken])
     assert result.totals["acknowledged rows"] >= len(plan)
     return result
@@ -25,7 +25,7 @@ def passed_drill(setup: Setup, plan: list[str], records: Path, disks_can_fail: b
 
 def test_a_short_drill(tmp_path: Path) -> None:
     plan = ["release", "add_service", "roll_back", "release_bad", "kill", "drain", "prune", "reboot", "back_up"]
-    result = passed_drill(Setup(), plan, tmp_path, disks_can_fail=False)
+    result = passed_drill(Setup(), plan, tmp_path, mount_disk=mount_memory_disk)
     assert list(result.steps) == plan
     assert result.totals["heartbeats"]
 
