@@ -23,7 +23,7 @@ from tests.waiting import wait_for
 S3_PORT = 9000
 PATIENCE_SECONDS = 600
 # Members cost as much as their daemons even while they wait. So on a crowded machine, these tests take more CPU time.
-PLACES_PER_NODE = 3
+PLACES_PER_NODE = 2
 _FILTER = 'nsenter --net="$OUTSIDE" nft '
 _RULE = f'"table inet s3 {{ chain input {{ type filter hook input priority 0; tcp dport {S3_PORT} %s; }}; }}"'
 S3_REFUSES, S3_IS_SILENT = (_FILTER + _RULE % verdict for verdict in ("reject with tcp reset", "drop"))
