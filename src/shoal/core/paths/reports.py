@@ -100,3 +100,8 @@ def failing_paths(view: SwarmView) -> list[ReportedPath]:
     down = {reported.end.id: reported.end for reported in failing if is_down(reported.end)}
     dead_ids = {node.id for node in down.values() if not nodes_that_still_reach(view, node)}
     return [reported for reported in failing if reported.end.id not in dead_ids]
+
+
+def link_end_ids(view: SwarmView) -> set[str]:
+    """Return the nodes at an end of a failing path."""
+    return {end.id for reported in failing_paths(view) for end in (reported.start, reported.end)}

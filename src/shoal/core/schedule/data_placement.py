@@ -10,7 +10,7 @@ by load.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from copy import copy
 from functools import cache
 
@@ -49,10 +49,10 @@ from shoal.core.placement.filters import first_failure, fits_beside, takes_tasks
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.place import explain, reasons_against
 from shoal.core.placement.requests import avoided_nodes, request_for
+from shoal.core.schedule.node_waits import obstacle_of, wait_for_home, wait_for_node
 from shoal.core.schedule.plan import (
     ASSIGNED_MESSAGE,
     avoiding_broken_links,
-    further_link_ends,
     keep_pending,
     nodes_out_of_reach,
     place_on_connected_nodes,
@@ -259,33 +259,37 @@ class DataPlacement:
         if node is not None:
             infos = {node.id: self._infos[node.id]}
             if node.status.state != NodeState.UNKNOWN and not self._will_have_capacity(task, service, node):
-                details = {
-                    "node": node_name(node, node.id),
-                    "obstacle": _obstacle(node, reasons_against(request, infos)),
-                }
-                self._hold(task, new_wait(WaitKind.COMPANION_NODE, service.spec.name, **details), node.id)
+                lack = reasons_against(request, infos)
+                self._hold(task, wait_for_node(WaitKind.COMPANION_NODE, service.spec.name, node, lack), node.id)
                 return ""
         server = server_to_join(self._view, task)
         if server is not None and (node := self._view.node(server.node_id)) is not None:
             infos = {node.id: self._infos[node.id]}
             if node.status.state != NodeState.UNKNOWN and first_failure(request, infos[node.id]):
                 owner = self._view.revision_of(server).spec.name
-                details = {
-                    "node": node_name(node, node.id),
-                    "obstacle": _obstacle(node, reasons_against(request, infos)),
-                }
-                self._hold(task, new_wait(WaitKind.WRITER_NODE, owner, **details))
+                lack = reasons_against(request, infos)
+                self._hold(task, wait_for_node(WaitKind.WRITER_NODE, owner, node, lack))
                 return ""
         node_id = self._node_of_anonymous_volumes(task, service)
         if node_id in infos:
             return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
         unwanted_ids = avoided_nodes(task) | nodes_out_of_reach(self._view, self._cut_offs(), task)
-        link_end_ids = further_link_ends(self._view, self._cut_offs(), task)
-        near_stack = [each for each in self._companions.preferred_nodes(service) if each not in link_end_ids]
+        end_ids = self._link_ends_to_avoid(task, service, infos)
+        near_stack = [each for each in self._companions.preferred_nodes(service) if each not in end_ids]
         for node_id in (*self._nodes_with_disks(task), *near_stack):
             if node_id in infos and node_id not in unwanted_ids and not first_failure(request, infos[node_id]):
                 return self._place(task, service, {node_id: infos[node_id]}, ASSIGNED_MESSAGE, left)
-        return self._place(task, service, infos, ASSIGNED_MESSAGE, left)
+        return self._place(task, service, infos, ASSIGNED_MESSAGE, left, end_ids)
+
+    def _link_ends_to_avoid(self, task: Task, service: Service, infos: dict[str, NodeInfo]) -> set[str]:
+        """New data ties its services to its node. So it goes to an end of a broken link only if no other node fits."""
+        revision, end_ids = self._view.revision_of(task), self._cut_offs().end_ids
+        is_tied = sources_of(revision.spec, service.id, task.slot) or self._companions.group_of(service)
+        if not end_ids or not is_tied:
+            return set()
+        request = request_for(task, revision, service)
+        has_other_node = any(not first_failure(request, infos[node_id]) for node_id in infos.keys() - end_ids)
+        return end_ids if has_other_node else set()
 
     def _node_of_anonymous_volumes(self, task: Task, service: Service) -> str:
         """Return the node on which a task would inherit volumes, if that can take it soon. No task waits longer."""
@@ -406,7 +410,7 @@ class DataPlacement:
         usable = {node_id: info for node_id, info in infos.items() if first_failure(request, info) is None}
         if not infos and is_bound and HOME.is_set(service.spec.labels):
             # its folders would be created anew, and those of its other services on yet other nodes
-            self._hold(task, _wait_for_home(service, home, home.node_ids[0], "is not in the swarm"))
+            self._hold(task, wait_for_home(service, home, home.node_ids[0], "is not in the swarm"))
         elif not infos or (not is_bound and self._homes.has_lost_directory(task, home)):
             self._place_with_stack(task, service, self._infos, home)
         elif (stopping := self._writer_stopping(task, service, infos)) is not None:
@@ -430,12 +434,18 @@ class DataPlacement:
             # every node is in this state for a moment after a change of the leader
             self._hold(task, new_wait(WaitKind.DATA_NODE_CONNECTING, home.source, node=name), node.id)
         elif is_bound and (home.is_own or self._companions.group_of(service) or not takes_tasks(node)):
-            self._hold(task, _wait_for_home(service, home, name, _obstacle(node, lack)), node.id)
+            self._hold(task, wait_for_home(service, home, name, obstacle_of(node, lack)), node.id)
         elif not self._waits_for_return(task, node, has_data=True):
             self._place_with_stack(task, service, self._infos, home)
 
     def _place(
-        self, task: Task, service: Service, infos: dict[str, NodeInfo], message: str, left: Home | None = None
+        self,
+        task: Task,
+        service: Service,
+        infos: dict[str, NodeInfo],
+        message: str,
+        left: Home | None = None,
+        avoided_ids: Collection[str] = (),
     ) -> str:
         """Give a task the best of these nodes and return it, or say why there is none. `left`: where its data is."""
         if has_members(service) and message != HOME_MESSAGE:
@@ -456,6 +466,7 @@ class DataPlacement:
                 return ""
         request = request_for(task, self._view.revision_of(task), service)
         avoidance = avoiding_broken_links(self._failing_nodes.avoidance_of(task), self._view, self._cut_offs(), task)
+        avoidance = replace(avoidance, blamed_ids=avoidance.blamed_ids.union(avoided_ids))
         cut_off_ids = nodes_out_of_reach(self._view, self._cut_offs(), task) if message == ASSIGNED_MESSAGE else set()
         found = place_on_connected_nodes(request, 1, infos, avoidance, cut_off_ids)
         if not found.node_ids:
@@ -579,19 +590,7 @@ def _attracts_others(service: Service, sources: tuple[DataSource, ...]) -> bool:
     return has_one_slot(service.spec) and (bool(sources) or is_label_proxy(service.spec))
 
 
-def _wait_for_home(service: Service, home: Home, node: str, obstacle: str) -> Wait:
-    return new_wait(WaitKind.DATA_NODE, home.source, node=node, obstacle=obstacle, service=service.spec.name)
-
-
 def _is_stopping(task: Task) -> bool:
     return (
         not task.is_wanted and task.container is None and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
     )
-
-
-def _obstacle(node: Node, lack: str) -> str:
-    if is_down(node):
-        return "is down"
-    if node.spec.availability != Availability.ACTIVE:
-        return "is drained" if node.spec.availability == Availability.DRAIN else "is paused"
-    return f"can't run it: {lack}"

@@ -80,17 +80,14 @@ def plan_placement(
 
 
 def avoiding_broken_links(avoidance: Avoidance, view: SwarmView, cut_offs: CutOffs, task: Task) -> Avoidance:
-    return replace(avoidance, blamed_ids=avoidance.blamed_ids | further_link_ends(view, cut_offs, task))
-
-
-def further_link_ends(view: SwarmView, cut_offs: CutOffs, task: Task) -> set[str]:
-    """Return the ends of broken links that an update shouldn't take a service to: its clients may be at the other."""
+    """Let an update take a service to no further end of a broken link, since its clients may be at the other end."""
     if not cut_offs.end_ids:
-        return set()
+        return avoidance
     running = [each for each in view.tasks_of_service(task.service_id) if each.status.state == TaskState.RUNNING]
     if all(each.spec_version == task.spec_version for each in running):
-        return set()
-    return cut_offs.end_ids - {each.node_id for each in running}
+        return avoidance
+    further_ids = cut_offs.end_ids - {each.node_id for each in running}
+    return replace(avoidance, blamed_ids=avoidance.blamed_ids | further_ids)
 
 
 def nodes_out_of_reach(view: SwarmView, cut_offs: CutOffs, task: Task) -> set[str]:

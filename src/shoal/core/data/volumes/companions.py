@@ -107,7 +107,10 @@ class Companions:
             for other in view.tasks_of_service(service.id):
                 is_alive = other.is_wanted and not other.status.state.is_terminal
                 is_own_slot = (other.service_id, other.slot) == (task.service_id, task.slot)
-                if is_alive and not is_own_slot and _keeps_tasks(view.node(other.node_id)):
+                # an update that brings a service's first volume is about to replace the tasks without any
+                has_volumes = has_named_volumes(view.revision_of(other).spec) or bool(other.anonymous_volumes)
+                is_outdated = has_named_volumes(service.spec) and not has_volumes
+                if is_alive and not is_own_slot and not is_outdated and _keeps_tasks(view.node(other.node_id)):
                     yield other.node_id
 
     def _find_groups(self, stack: str) -> Iterator[list[Service]]:

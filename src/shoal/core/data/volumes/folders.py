@@ -27,6 +27,7 @@ from shoal.core.data.volumes.sharing import (
     sharing_groups,
 )
 from shoal.core.data.volumes.unshared_folders import unshared_folders
+from shoal.core.paths.reports import link_end_ids
 from shoal.core.placement.filters import first_failure, takes_tasks
 from shoal.core.placement.nodes import NodeInfo
 from shoal.core.placement.requests import request_of
@@ -102,6 +103,7 @@ class Folders:
         companions = Companions(view, self._homes)
         self._data_node_ids = companions.data_nodes(stack_label(specs[0])) if specs else []
         self._proxy_node_ids = companions.proxy_nodes() if any(map(is_site, specs)) else []
+        self._link_end_ids = link_end_ids(view)
         self._plan_services(specs)
 
     def _plan_services(self, specs: Sequence[ServiceSpec]) -> None:
@@ -207,6 +209,7 @@ class Folders:
             not has_anonymous_volumes,
             # the rest are mere preferences
             node_id not in self._proxy_node_ids,
+            node_id in self._link_end_ids,
             node_id not in self._data_node_ids,
             any(map(bound_paths, group)) and node_id != self._near_node_id,
             info.tasks_total,

@@ -21,7 +21,7 @@ from shoal.core.data.volumes.moves.requests import new_move, plan_new_move
 from shoal.core.data.volumes.moves.steps import plan_failure
 from shoal.core.members.quorum import has_members
 from shoal.core.orchestrate.plan import NewId, Plan
-from shoal.core.paths.reports import failing_paths
+from shoal.core.paths.reports import link_end_ids
 from shoal.core.services.data_sources import has_one_slot, keeps_data, overlap
 from shoal.core.services.stack import stack_label
 from shoal.core.view import SwarmView
@@ -107,7 +107,7 @@ def attempt_to_move(
     own = [name for name in carried_data(service, slot) if has_volume(view, node, name)]
     copies = (each for each in STANDBYS.all(view).values() if each.node_id == node.id)
     standby_ids = {each.standby_id for each in copies if overlap(own, each.sources)}
-    with_broken_paths = {end.id for reported in failing_paths(view) for end in (reported.start, reported.end)}
+    with_broken_paths = link_end_ids(view)
     # by their data, since the task of a slot that has just moved may have no node yet
     slots = {task.slot for task in view.tasks_of_service(service.id) if task.is_wanted}
     replicas = Counter(homes.node_of(service, each) for each in slots)
