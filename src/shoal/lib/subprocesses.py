@@ -8,7 +8,17 @@ import subprocess
 from collections.abc import Sequence
 from typing import IO, Any
 
+from shoal.lib.descriptors import READ_BYTES, Descriptor
 from shoal.lib.system_calls import pidfd_open
+
+
+class OutputPipe(Descriptor):
+    """Not a transport of the event loop: uvloop 0.23 closes a pipe twice, and so can close another thread's file."""
+
+    async def read(self, max_bytes: int = READ_BYTES) -> bytes:
+        # otherwise, a program that writes faster than we read would hold up all other tasks
+        await asyncio.sleep(0)
+        return await super().read(max_bytes)
 
 
 class Process:
@@ -17,9 +27,8 @@ class Process:
     def __init__(self, popen: subprocess.Popen[bytes]) -> None:
         self._popen = popen
         self.pid = popen.pid
-        self.stdout: asyncio.StreamReader | None = None
-        self.stderr: asyncio.StreamReader | None = None
-        self._pipes: list[asyncio.BaseTransport] = []
+        self.stdout = _take_pipe(popen.stdout)
+        self.stderr = _take_pipe(popen.stderr)
         self._ended = asyncio.Event()
         self._pidfd = pidfd_open(popen.pid)
         asyncio.get_running_loop().add_reader(self._pidfd, self._reap)
@@ -35,29 +44,23 @@ class Process:
         await self._ended.wait()
         return self._popen.returncode
 
-    async def open_pipes(self, limit_bytes: int) -> None:
-        self.stdout = await self._reader_of(self._popen.stdout, limit_bytes)
-        self.stderr = await self._reader_of(self._popen.stderr, limit_bytes)
-
     def close_pipes(self) -> None:
-        for pipe in self._pipes:
-            pipe.close()
-
-    async def _reader_of(self, pipe: IO[bytes] | None, limit_bytes: int) -> asyncio.StreamReader | None:
-        if pipe is None:
-            return None
-        reader = asyncio.StreamReader(limit_bytes)
-        transport, _ = await asyncio.get_running_loop().connect_read_pipe(
-            lambda: asyncio.StreamReaderProtocol(reader), pipe
-        )
-        self._pipes.append(transport)
-        return reader
+        for pipe in (self.stdout, self.stderr):
+            if pipe is not None:
+                pipe.close()
 
     def _reap(self) -> None:
         asyncio.get_running_loop().remove_reader(self._pidfd)
         os.close(self._pidfd)
         self._popen.wait()
         self._ended.set()
+
+
+def _take_pipe(file: IO[bytes] | None) -> OutputPipe | None:
+    if file is None:
+        return None
+    with file:
+        return OutputPipe(os.dup(file.fileno()))
 
 
 def start_process(words: Sequence[str], **options: Any) -> Process:

@@ -17,6 +17,7 @@ from shoal.engine.images.layers.unpack import unpack_whole
 from shoal.engine.volumes.transfer.programs import MAX_ERROR_BYTES, started
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.rootless import mapped_owner
+from shoal.lib.subprocesses import OutputPipe
 
 PIECE_BYTES = 1 << 20
 # more than the zeros with which an archive ends
@@ -77,7 +78,7 @@ def _check_depth(directory: Path, replaced: Path | None, has_top: bool) -> str:
 
 async def pack_volume(directory: Path, send: Callable[[bytes], Awaitable[None]], *, may_change: bool) -> bytes:
     """Send an archive except for its end, which is returned: an archive that has it looks complete to any reader."""
-    async with started(_TAR.split(), directory, stdout=asyncio.subprocess.PIPE, limit=PIECE_BYTES) as process:
+    async with started(_TAR.split(), directory, stdout=asyncio.subprocess.PIPE, pipesize=PIECE_BYTES) as process:
         assert process.stdout is not None
         assert process.stderr is not None
         errors, held = asyncio.create_task(_first_errors(process.stderr)), bytearray()
@@ -96,7 +97,7 @@ async def pack_volume(directory: Path, send: Callable[[bytes], Awaitable[None]],
     return bytes(held)
 
 
-async def _first_errors(stream: asyncio.StreamReader) -> str:
+async def _first_errors(stream: OutputPipe) -> str:
     kept = b""
     while data := await stream.read(MAX_ERROR_BYTES):
         kept = (kept + data)[:MAX_ERROR_BYTES]

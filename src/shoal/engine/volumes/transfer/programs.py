@@ -54,7 +54,6 @@ async def started(
     directory: Path,
     variables: Mapping[str, str] | None = None,
     grace_seconds: float = 0.0,
-    limit: int = READ_BYTES,
     **streams: Any,
 ) -> AsyncIterator[Process]:
     """Provide a running program. When the block ends, it has `grace_seconds` after a SIGINT, and is then killed."""
@@ -68,7 +67,6 @@ async def started(
         **{"stdin": asyncio.subprocess.DEVNULL, "stderr": asyncio.subprocess.PIPE, **streams},
     )
     try:
-        await uninterrupted(process.open_pipes(limit))
         yield process
     finally:
         try:
