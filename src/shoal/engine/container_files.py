@@ -36,7 +36,7 @@ from shoal.errors import Conflict, NotFound
 from shoal.lib.descriptors import Descriptor
 from shoal.lib.disk.trees import size_of_tree
 from shoal.lib.supervise import shielded
-from shoal.lib.threads import in_own_thread
+from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.containers.container import (
     CommitRequest,
     Container,
@@ -165,7 +165,7 @@ class ContainerFiles:
             return volume.ledger.owners
 
         async with self._volumes.exclusively(mount.source) as data:
-            return await shielded(in_own_thread(claim, data))
+            return await uninterrupted(in_own_thread(claim, data))
 
     async def follow_image(self, mount: Mount, container: Container) -> str:
         """Give a claimed volume a container's files; return one that stays hidden."""
@@ -178,7 +178,7 @@ class ContainerFiles:
             return volume.follow(tree)
 
         async with self._volumes.exclusively(mount.source) as data:
-            return await shielded(in_own_thread(follow, data))
+            return await uninterrupted(in_own_thread(follow, data))
 
     async def commit(self, container: str, request: CommitRequest) -> ImageRecord:
         """Create an image from a container. Raises InvalidArgument."""
@@ -217,9 +217,9 @@ class ContainerFiles:
             await receive(archive, directory / "archive")
             async with self._root_of(live) as root:
                 user = live.container.config.user if gives_to_user else ""
-                await self._work.to_the_end(
-                    in_own_thread(copying.put, root, path, directory / "archive", keeps_kinds, user)
-                )
+                unpacking = in_own_thread(copying.put, root, path, directory / "archive", keeps_kinds, user)
+                # once the block is left, the path of the root can lead to any directory of the host
+                await uninterrupted(self._work.to_the_end(unpacking))
         self._events.emit(live.container, "extract-to-dir", path=path)
 
     @asynccontextmanager

@@ -30,7 +30,7 @@ from shoal.engine.volumes.written_files import has_written_files, move_files
 from shoal.errors import Conflict, NotFound, ShoalError
 from shoal.language.host_paths import is_within, mount_point
 from shoal.lib.locks import NamedLocks
-from shoal.lib.threads import in_own_thread
+from shoal.lib.threads import in_own_thread, uninterrupted
 from shoal.model.base import replace
 from shoal.model.containers.container import Container, ContainerConfig, RunStatus
 from shoal.model.containers.volume import Volume, VolumeRequest, VolumeUsage
@@ -199,7 +199,7 @@ class NodeVolumes:
                 self._events.emit_volume_event("create", name, driver=LOCAL_DRIVER)
             else:
                 self._refuse_if_open(former_name)
-                await in_own_thread(move_files, self._local.path(former_name), self._local.path(name))
+                await uninterrupted(in_own_thread(move_files, self._local.path(former_name), self._local.path(name)))
                 await in_own_thread(self._local.remove, former_name)
         self._events.emit_volume_event("destroy", former_name, driver=LOCAL_DRIVER)
 

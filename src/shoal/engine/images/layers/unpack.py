@@ -259,8 +259,9 @@ class _Unpacker:
         """
         if self._parent[0] != parts[:-1]:
             with self._paths.opened(parts[:-1], create=True) as (descriptor, reached):
-                os.close(self._parent[1])
+                earlier = self._parent[1]
                 self._parent = (parts[:-1], os.dup(descriptor), reached)
+                os.close(earlier)
         return self._parent[1]
 
     def _member(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:

@@ -24,6 +24,7 @@ from shoal.engine.images.registry.errors import broken_blob, failure_text
 from shoal.engine.images.registry.hosts import RegistryEndpoint
 from shoal.errors import ShoalError
 from shoal.lib.backoff import Backoff
+from shoal.lib.threads import write_in_thread
 
 _log = structlog.get_logger(__name__)
 
@@ -179,7 +180,7 @@ async def _receive_once(
             if size + len(pieces) > blob.size:
                 os.ftruncate(descriptor, 0)
                 raise broken_blob(blob.digest)
-            await asyncio.to_thread(_write, descriptor, pieces, size, running)
+            await write_in_thread(_write, descriptor, pieces, size, running)
             size += len(pieces)
             on_progress(size)
 
