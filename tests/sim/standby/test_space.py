@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shoal.core.data.standby import space
-from shoal.core.data.standby.space import Content, PoolSpace
+from shoal.core.data.standby.space import Content, PoolSpace, Promise
 from shoal.model.volumes.standby import PoolSnapshot
 
 MIB, GIB = 1 << 20, 1 << 30
@@ -130,3 +130,21 @@ def test_the_watch_only_hurries_where_writers_could_outrun_it():
     assert space.pause_seconds(pool(15 * GIB, 30 * GIB)) == space.MAX_PAUSE_SECONDS
     assert space.pause_seconds(pool(400 * MIB, 30 * GIB, content=Content.NOTHING)) == space.MAX_PAUSE_SECONDS
     assert space.pause_seconds(pool(400 * MIB, GIB)) == space.MIN_PAUSE_SECONDS
+
+
+@given(st.integers(GIB, 400 * GIB), st.lists(SIZES, min_size=1, max_size=3), st.floats(0, 1))
+def test_during_promised_copies_a_pool_has_the_share_that_it_will_have_after_them(left_bytes, copies, progress):
+    before, promise = settled(pool(0, left_bytes + sum(copies))), Promise()
+    for size_bytes in copies:
+        promise = promise.increased_by(size_bytes, promise.applied_to(before))
+    written_bytes = min(int(sum(copies) * progress), sum(copies))
+    during = promise.applied_to(pool(0, before.all_free_bytes - written_bytes))
+    assert space.share_of(during) == space.share_of(pool(0, left_bytes))
+    found = settled(promise.applied_to(before))
+    assert found.host_free_bytes >= sum(copies) + space.LAST_OF_HOST_BYTES
+
+
+@given(st.integers(GIB, 400 * GIB), SIZES)
+def test_no_promise_keeps_a_full_pool_from_growing(host_free_bytes, copy_bytes):
+    full = pool(0, host_free_bytes)
+    assert space.growth_bytes(Promise().increased_by(copy_bytes, full).applied_to(full)) >= space.LAST_OF_POOL_BYTES

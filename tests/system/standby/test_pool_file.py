@@ -185,6 +185,24 @@ def test_a_burst_takes_the_hosts_reserve_until_shoal_needs_that(disk: Disk) -> N
     assert disk.free_bytes >= GIB
 
 
+def test_a_promised_copy_has_its_room_before_it_begins_and_tasks_write_on(disk: Disk) -> None:
+    disk.make("6G")
+    pool = disk.new_pool()
+    data = pool.new_data()
+    before = pool.file.take_share()
+    copy_bytes = disk.free_bytes + 200 * MIB
+    with pool.file.promising(copy_bytes, before):
+        asyncio.run(make_way(pool.places))
+        pool.file.take_share()
+        assert disk.free_bytes >= copy_bytes + LAST_OF_HOST_BYTES
+        # together, far more than the pool has kept
+        for number in range(20):
+            reserve(data / f"log{number}", 100 * MIB)
+            pool.file.take_share()
+        assert pool.file.space().promised_bytes
+    assert not pool.file.space().promised_bytes
+
+
 def test_pools_that_grow_at_once_never_fill_their_disk(disk: Disk) -> None:
     disk.make("40G")
     pools, lowest_bytes = [disk.new_pool(f"node{number}") for number in range(6)], disk.free_bytes

@@ -19,8 +19,17 @@ pytestmark = [pytest.mark.root, needs_btrfs]
 MIB = 1 << 20
 
 
-def test_copies_are_only_turned_off_if_the_data_can_leave_the_pool() -> None:
-    with running_lab(1, 0, has_disks=True) as lab:
+def as_on_a_busy_disk(programs: Path) -> dict[str, str]:
+    """Return an environment in which a pool can't change its size while rsync is copying."""
+    for name in ("rsync", "btrfs"):
+        wrapper = programs / name
+        wrapper.write_text(f'#!/bin/sh\nexec flock --no-fork {programs}/lock {shutil.which(name)} "$@"\n')
+        wrapper.chmod(0o755)
+    return {"PATH": f"{programs}:{os.environ['PATH']}"}
+
+
+def test_copies_are_only_turned_off_if_the_data_can_leave_the_pool(tmp_path: Path) -> None:
+    with running_lab(1, 0, has_disks=True, environment=as_on_a_busy_disk(tmp_path)) as lab:
         node = lab.node("m1")
         root = Path(get(node, "/info")["DockerRootDir"])
         node.shoal("swarm", "update", "--standby")

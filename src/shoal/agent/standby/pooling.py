@@ -262,12 +262,14 @@ class Pooling:
 
     @contextlib.asynccontextmanager
     async def _leaving(self, place: Path) -> AsyncIterator[_Relocation]:
-        self._staged.staging_area.check_space((await in_own_thread(usage_of, place)).size_bytes)
+        size_bytes = (await in_own_thread(usage_of, place)).size_bytes
+        self._staged.staging_area.check_space(size_bytes)
         await in_own_thread(self._remove_spare, place)
         place_for_new(place).mkdir()
         try:
-            async with self._staged.sparing_disk(""):
-                yield _Relocation(place, place_for_new(place), "")
+            with self._file.promising(size_bytes, await in_own_thread(self._file.space)):
+                async with self._staged.sparing_disk(""):
+                    yield _Relocation(place, place_for_new(place), "")
         finally:
             await uninterrupted(in_own_thread(self._remove_spare, place))
 

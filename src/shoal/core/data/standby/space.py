@@ -53,6 +53,7 @@ class PoolSpace(NamedTuple):
         unallocated_bytes: the part of that which belongs to no chunk.
         burst_bytes: how much the pool has filled in the last few seconds.
         peak_bytes: the largest such burst of late. The next one may follow, and a pool can't grow while it shrinks.
+        promised_bytes: what a copy has yet to write to the host. The pool has no share of that.
     """
 
     size_bytes: int
@@ -62,6 +63,7 @@ class PoolSpace(NamedTuple):
     content: Content = Content.DATA
     burst_bytes: int = 0
     peak_bytes: int = 0
+    promised_bytes: int = 0
 
     @property
     def all_free_bytes(self) -> int:
@@ -100,6 +102,23 @@ class PoolSpace(NamedTuple):
         )
 
 
+class Promise(NamedTuple):
+    """Space on the host for copies that are under way. `left_bytes`: what will be free on the disk after them."""
+
+    size_bytes: int = 0
+    left_bytes: int = 0
+
+    def increased_by(self, size_bytes: int, space: PoolSpace) -> Promise:
+        left_bytes = space.all_free_bytes - space.promised_bytes - size_bytes
+        # copies that don't fit are given up, and the tasks must be able to write until then
+        return Promise(self.size_bytes + size_bytes, max(left_bytes, LAST_BYTES))
+
+    def applied_to(self, space: PoolSpace) -> PoolSpace:
+        """Whatever fills the disk counts against the promise, so the tasks keep their share as they write."""
+        unwritten_bytes = max(0, space.all_free_bytes - self.left_bytes)
+        return space._replace(promised_bytes=min(unwritten_bytes, self.size_bytes))
+
+
 class Share(NamedTuple):
     """How much of the free space belongs in the pool."""
 
@@ -112,7 +131,7 @@ class Share(NamedTuple):
 
 
 def share_of(space: PoolSpace) -> Share:
-    all_bytes = space.all_free_bytes
+    all_bytes = space.all_free_bytes - space.promised_bytes
     thirds = Share(int(all_bytes * LEAST_SHARE), int(all_bytes * MOST_SHARE))
     if space.content == Content.NOTHING:
         return Share(0, MIN_POOL_BYTES)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import os
 import shutil
@@ -11,6 +12,7 @@ import subprocess
 import threading
 import time
 from collections import defaultdict, deque
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,6 +22,7 @@ from shoal.core.data.standby.space import (
     MIN_STEP_BYTES,
     Content,
     PoolSpace,
+    Promise,
     excess_bytes,
     growth_bytes,
     has_room,
@@ -69,6 +72,7 @@ class _Shared:
     def __init__(self) -> None:
         self.changing = threading.RLock()
         self.awaits_data_until_seconds = 0.0
+        self.promise = Promise()
         self._measuring = threading.Lock()
         self._fillings: deque[_Filling] = deque()
 
@@ -177,7 +181,7 @@ class PoolFile:
         self._require_mount()
         found = allocation_of(self._places.mount)
         burst_bytes, peak_bytes = self._shared.note_filling(found.data_bytes)
-        return PoolSpace(
+        measured = PoolSpace(
             size_bytes=found.size_bytes,
             free_bytes=found.free_bytes,
             unallocated_bytes=found.unallocated_bytes,
@@ -186,6 +190,17 @@ class PoolFile:
             burst_bytes=burst_bytes,
             peak_bytes=peak_bytes,
         )
+        return self._shared.promise.applied_to(measured)
+
+    @contextlib.contextmanager
+    def promising(self, size_bytes: int, space: PoolSpace) -> Iterator[None]:
+        """Leave the host room for a copy. On a busy disk, a pool that only shrank meanwhile would be too slow."""
+        shared = self._shared
+        shared.promise = shared.promise.increased_by(size_bytes, space)
+        try:
+            yield
+        finally:
+            shared.promise = shared.promise._replace(size_bytes=shared.promise.size_bytes - size_bytes)
 
     def _content(self) -> Content:
         mount = self._places.mount
@@ -240,12 +255,13 @@ class PoolFile:
             return not excess_bytes(space) or self._pack(space)
 
     def return_reserve(self) -> None:
-        """Give back what past bursts have taken of the host's reserve. One that goes on takes it again."""
+        """Give the host what it was promised, and its reserve. A burst that goes on takes that again."""
         if not self._places.is_mounted:
             return
         self._shared.forget_bursts()
-        while (space := self.space()).host_free_bytes < HOST_RESERVE_BYTES and excess_bytes(space):
-            if not self.give_back():
+        while excess_bytes(space := self.space()):
+            has_enough = space.host_free_bytes >= space.promised_bytes + HOST_RESERVE_BYTES
+            if has_enough or not self.give_back():
                 return
 
     def _shrink_to(self, size_bytes: int) -> None:
