@@ -242,6 +242,7 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
     """
     from shoal.api.application import make_application, make_metrics_application
     from shoal.daemon.host.layout import Layout
+    from shoal.daemon.host.stop_deadline import set_stop_deadline
     from shoal.daemon.host.systemd import ServiceManager
     from shoal.daemon.node import SwarmNode
     from shoal.daemon.server.listeners import Server
@@ -260,6 +261,7 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
     loop.add_signal_handler(signal.SIGHUP, Reloader(in_use, read, node.reload).reload)
     server = Server(make_application(node.context), settings, make_metrics_application(node.context))
     server.open_sockets()
+    exit_code = EXIT_FAILED
     try:
         await node.start()
         await server.start()
@@ -272,11 +274,12 @@ async def _serve(settings: Settings, layout: object, daemon_id: str, read: Calla
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         for task in (*ends, releasing):
             task.cancel()
+        exit_code = EXIT_FAILED if node.swarm.failed.is_set() else 0
     finally:
         service_manager.notify_stopping()
         await server.stop()
-        await node.stop()
-    return EXIT_FAILED if node.swarm.failed.is_set() else 0
+        await node.stop(lambda: set_stop_deadline(exit_code))
+    return exit_code
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -231,11 +232,11 @@ class SwarmNode:
             "reload", self._daemon_id, name=self._facts.hostname, **shown_settings(settings, runtimes)
         )
 
-    async def stop(self) -> None:
+    async def stop(self, set_deadline: Callable[[], None]) -> None:
         """Stop the daemon. Containers and load balancing continue; if there are none, helper processes stop, too.
 
         If the machine is shutting down, the node leaves the traffic and stops its containers first, because nothing
-        else would respect their grace periods.
+        else would respect their grace periods. Otherwise, it calls `set_deadline` when it leaves them to themselves.
         """
         following, self._following = self._following, None
         await cancel_and_wait(following, *self._watching)
@@ -243,6 +244,8 @@ class SwarmNode:
         if await asyncio.to_thread(is_machine_going_down):
             in_swarm = await self._shut_down()
         else:
+            if self._running_container_ids():
+                set_deadline()
             in_swarm = await self.swarm.suspend()
             await self._containers.close()
         idle = not in_swarm and not self._engine.list()
@@ -262,12 +265,15 @@ class SwarmNode:
             await self._stop_containers()
             await cancel_and_wait(extending)
 
+    def _running_container_ids(self) -> list[str]:
+        return [container.id for container in self._engine.list() if container.state.status == RunStatus.RUNNING]
+
     async def _stop_containers(self) -> None:
         """Stop all running containers, each with its own signal and grace period.
 
         They don't count as stopped by the user, so their restart policies apply after the machine has started again.
         """
-        running = [container.id for container in self._engine.list() if container.state.status == RunStatus.RUNNING]
+        running = self._running_container_ids()
         _log.info("stopping containers because the machine is shutting down", count=len(running))
         results = await asyncio.gather(*map(self._engine.stop, running), return_exceptions=True)
         for container_id, result in zip(running, results, strict=True):
