@@ -13,7 +13,15 @@ from shoal.cli.node_lookup import resolve
 from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import Column, connect, fail_with, print_list
 from shoal.cli.volumes.listing import ago
-from shoal.cli.volumes.progress import Display, answers, follow_move, full_name, print_replaced, volume_path
+from shoal.cli.volumes.progress import (
+    Display,
+    answers,
+    follow_move,
+    full_name,
+    going_on_if_interrupted,
+    print_replaced,
+    volume_path,
+)
 from shoal.client.connection import Client
 from shoal.errors import InvalidArgument, ShoalError
 from shoal.lib.units import moment_text, parse_time_ns
@@ -158,19 +166,21 @@ def restore(name: str, detach: bool | None, dry_run: bool | None, path: str | No
     if dry_run:
         print_dry_run(client, volume_path(name, "plans/restore"), {key.lower(): text for key, text in body.items()})
         return
-    begun = client.post(volume_path(name, "restore"), body)
-    print_warnings(begun)
-    if detach:
-        click.echo(name)
-        return
-    move = follow_move(client, begun["ID"])
+    with going_on_if_interrupted("restore", cancelled_by=body["To"] or name):
+        begun = client.post(volume_path(name, "restore"), body)
+        print_warnings(begun)
+        if detach:
+            click.echo(name)
+            return
+        move = follow_move(client, begun["ID"])
     for volume, snapshot_id in move["Snapshots"].items():
         click.echo(f"Restored {volume} on {move['Target']} from snapshot {snapshot_id[:SHORT_ID_CHARACTERS]}.")
     print_replaced(move)
 
 
 def _restore_path(client: Client, name: str, body: dict[str, str]) -> None:
-    restored = client.post_and_wait(volume_path(name, "restore-path"), body)
+    with going_on_if_interrupted("restore"):
+        restored = client.post_and_wait(volume_path(name, "restore-path"), body)
     what, snapshot = f"{restored['Path']} in {name}", restored["Snapshot"][:SHORT_ID_CHARACTERS]
     if not restored["Count"]:
         click.echo(f"Nothing has changed: {what} has all that snapshot {snapshot} has.")

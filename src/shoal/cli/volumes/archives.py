@@ -20,7 +20,14 @@ from shoal.cli.node_lookup import resolve
 from shoal.cli.services.sending import print_warnings
 from shoal.cli.session import connect
 from shoal.cli.volumes.compression import compressed
-from shoal.cli.volumes.progress import Display, follow_move, full_name, print_replaced, volume_path
+from shoal.cli.volumes.progress import (
+    Display,
+    follow_move,
+    full_name,
+    going_on_if_interrupted,
+    print_replaced,
+    volume_path,
+)
 from shoal.cli.volumes.sources import Source, open_source
 from shoal.client.connection import Client, RemoteError
 from shoal.client.streams import STDERR, Readable, read_frames
@@ -50,7 +57,8 @@ def import_volumes(words: tuple[str, ...], node: str | None) -> None:
             _upload(client, begun["ID"], names, sources)
     except OSError as error:
         raise ShoalError(f"nothing was imported: {error.filename or 'the source'}: {error.strerror}") from None
-    move = follow_move(client, begun["ID"])
+    with going_on_if_interrupted("import", cancelled_by=names[0]):
+        move = follow_move(client, begun["ID"])
     click.echo(f"Imported {', '.join(move['Volumes'])} on {move['Target']}.")
     print_replaced(move)
     print_warnings(move)

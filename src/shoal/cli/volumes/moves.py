@@ -12,7 +12,15 @@ from shoal.cli.dry_runs import DRY_RUN, print_dry_run
 from shoal.cli.grammar import command, flag
 from shoal.cli.node_lookup import resolve
 from shoal.cli.session import connect
-from shoal.cli.volumes.progress import Display, answers, check_move, follow_move, is_over, volume_path
+from shoal.cli.volumes.progress import (
+    Display,
+    answers,
+    check_move,
+    follow_move,
+    going_on_if_interrupted,
+    is_over,
+    volume_path,
+)
 from shoal.errors import InvalidArgument, ShoalError
 
 
@@ -29,11 +37,9 @@ def move(name: str, node: str, detach: bool | None, **given: Any) -> None:
     if given["dry_run"]:
         print_dry_run(client, volume_path(name, "plans/move"), {"node": body["Node"], "source": body["Source"]})
         return
-    move_id = client.post(volume_path(name, "move"), body)["ID"]
-    if detach:
-        click.echo(name)
-    else:
-        click.echo(_moved(follow_move(client, move_id)))
+    with going_on_if_interrupted("move", cancelled_by=name):
+        move_id = client.post(volume_path(name, "move"), body)["ID"]
+        click.echo(name if detach else _moved(follow_move(client, move_id)))
 
 
 def _moved(move: Mapping[str, Any]) -> str:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import posixpath
+import shlex
 import sys
 import time
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -97,6 +99,17 @@ def bar(done_bytes: int, total_bytes: int) -> str:
     done_bytes = min(done_bytes, total_bytes)
     filled = "=" * (BAR_CHARACTERS * done_bytes // total_bytes)
     return f"[{f'{filled}>':{BAR_CHARACTERS}.{BAR_CHARACTERS}}] {size_text(done_bytes)}/{size_text(total_bytes)}"
+
+
+@contextmanager
+def going_on_if_interrupted(work: str, cancelled_by: str = "") -> Iterator[None]:
+    """Say that Ctrl-C only ends the waiting. `cancelled_by`: the volume that `volume cancel` takes, if it can."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        remedy = f" To end it, run: shoal volume cancel {shlex.quote(cancelled_by)}" if cancelled_by else ""
+        click.echo(f"\nThe {work} goes on without this command.{remedy}", err=True)
+        raise
 
 
 def follow_move(client: Client, move_id: str) -> Mapping[str, Any]:

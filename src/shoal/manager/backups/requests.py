@@ -106,6 +106,10 @@ async def cancel_work(work: DataWork, name: str) -> None:
             raise NotFound(f"volume {name} is neither being moved nor restored, backed up or rehearsed")
         return Planned(actions, None)
 
+    if conflicting_move(work.store.view, (name,), ()) is None:
+        # Which volumes a restore replaces is only known once it has opened its repository, which takes seconds.
+        async with work.preparing_restores.take(alone=True):
+            pass
     if conflicting_move(work.store.view, (name,), ()) is not None:
         await cancel_move(work, name)
     else:

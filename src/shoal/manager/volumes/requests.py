@@ -85,8 +85,9 @@ async def begin_move(work: DataWork, volume: str, request: MoveRequest) -> Move:
 
 async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeRequest) -> tuple[Move, list[str]]:
     """Store a restore, once its node has opened the repository and found the snapshot. Also return warnings."""
-    prepared = await prepare_restore(work, volume, request)
-    move = await work.store.update(prepared.plan)
+    async with work.preparing_restores.take(alone=False):
+        prepared = await prepare_restore(work, volume, request)
+        move = await work.store.update(prepared.plan)
     return move, prepared.warnings_about(move)
 
 
