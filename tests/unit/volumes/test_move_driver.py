@@ -9,8 +9,10 @@ import pytest
 from shoal.core.data.volumes.moves import steps
 from shoal.lib.ids import Ids
 from shoal.manager.volumes import move_driver
+from shoal.manager.volumes.requests import cancel_move
 from shoal.manager.volumes.work import DataWork
-from shoal.model.volumes.moves import Phase
+from shoal.model.base import replace
+from shoal.model.volumes.moves import MOVES, Phase
 from tests.doubles.consensus import make_store
 from tests.unit.volumes.swarm import DataSwarm, spec_of
 
@@ -58,3 +60,19 @@ def test_a_late_report_fails_only_a_restore_that_has_replaced_nothing(target_id,
     asyncio.run(driver_of(swarm, move)[1].run())
     requests_of_nodes.assert_called_once()
     assert swarm.current(move).phase == phase
+
+
+def test_a_cancellation_is_not_lost_when_the_next_phase_begins_just_then(monkeypatch):
+    swarm = DataSwarm(spec_of())
+    move = swarm.put(swarm.begin("n2"), phase=Phase.CHECKING)
+    store, _ = driver_of(swarm, move)
+    write = store._write_planned
+
+    async def write_after_the_driver(planned, actor):
+        monkeypatch.setattr(store, "_write_planned", write)
+        await write([MOVES.put(store.view, move.id, replace(move, phase=Phase.COPYING))], "")
+        return await write(planned, actor)
+
+    monkeypatch.setattr(store, "_write_planned", write_after_the_driver)
+    asyncio.run(cancel_move(DataWork(store, store.clock, Ids(), None), move.volumes[0]))
+    assert swarm.current(move).is_cancelled

@@ -108,8 +108,8 @@ async def cancel_work(work: DataWork, name: str) -> None:
 
     if conflicting_move(work.store.view, (name,), ()) is None:
         # Which volumes a restore replaces is only known once it has opened its repository, which takes seconds.
-        async with work.preparing_restores.take(alone=True):
-            pass
+        for is_settled in tuple(work.preparing_restores):
+            await is_settled.wait()
     if conflicting_move(work.store.view, (name,), ()) is not None:
         await cancel_move(work, name)
     else:

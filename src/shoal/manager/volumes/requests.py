@@ -85,9 +85,14 @@ async def begin_move(work: DataWork, volume: str, request: MoveRequest) -> Move:
 
 async def begin_restore(work: DataWork, volume: str, request: RestoreVolumeRequest) -> tuple[Move, list[str]]:
     """Store a restore, once its node has opened the repository and found the snapshot. Also return warnings."""
-    async with work.preparing_restores.take(alone=False):
+    is_settled = asyncio.Event()
+    work.preparing_restores.add(is_settled)
+    try:
         prepared = await prepare_restore(work, volume, request)
         move = await work.store.update(prepared.plan)
+    finally:
+        work.preparing_restores.remove(is_settled)
+        is_settled.set()
     return move, prepared.warnings_about(move)
 
 
@@ -193,12 +198,12 @@ async def set_replaceable(work: DataWork, volume: str, is_replaceable: bool, act
 async def cancel_move(work: DataWork, volume: str) -> None:
     """End the move or the restore of a volume."""
 
-    def plan(view: View) -> Sequence[Action]:
+    def plan(view: View) -> Planned[None]:
         if (move := conflicting_move(view, (volume,), ())) is None:
             raise NotFound(f"volume {volume} is neither being moved nor restored")
-        return steps.plan_cancellation(view, move, work.store.clock.now_ns())
+        return Planned(steps.plan_cancellation(view, move, work.store.clock.now_ns()), None)
 
-    await work.store.update(plan)
+    await work.store.update_with_retries(plan)
 
 
 async def drain(work: DataWork, reference: str, actor: str) -> None:
