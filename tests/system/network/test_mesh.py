@@ -61,6 +61,9 @@ KINDS = [("tcp", 8080), ("udp", 5353)]
 def test_every_node_leads_to_every_task_and_keeps_the_client(hosts, kind, port):
     swarm = Swarm(hosts)
     swarm.publish(1, TASKS)
+    # the first host may have probed the others before they had their rules
+    for host in hosts.hosts.values():
+        run("nsenter", f"--net={host.path}", "conntrack", "-F")
     for client, address in ((hosts.near, NEAR_CLIENT), (hosts.far, FAR_CLIENT)):
         for number in NUMBERS:
             answers = hosts.ask(client, kind, address_of(number), port, 6)
